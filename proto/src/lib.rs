@@ -25,6 +25,10 @@ pub mod agent {
     #[allow(clippy::all, reason = "generated")]
     pub mod v1 {
         include!(concat!(env!("OUT_DIR"), "/tenon.agent.v1.rs"));
+
+        /// The start of [`InputsUse::miss`] if the files of a matching result could not be restored.
+        /// The coordinator then verifies these files.
+        pub const CACHED_RESULT_NOT_RESTORED: &str = "the cached result cannot be restored";
     }
 }
 

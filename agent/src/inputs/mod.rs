@@ -32,8 +32,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use tenon_confined::ConfinedDir;
 use tenon_proto::agent::v1::{
-    ArtifactsSaved, CachedInputs, InputsRequest, InputsUse, SavedArtifact, TaskInvocation, Tested,
-    report,
+    ArtifactsSaved, CACHED_RESULT_NOT_RESTORED, CachedInputs, InputsRequest, InputsUse,
+    SavedArtifact, TaskInvocation, Tested, report,
 };
 use tenon_tekton::pod::Pod;
 
@@ -252,7 +252,7 @@ async fn use_cached_result<C: Containers>(
         let effects = match worker.run(move |files| files.download(&wanted)).await {
             Ok(effects) => Arc::new(effects),
             Err(error) => {
-                miss = Some(format!("the cached result cannot be restored: {error}"));
+                miss = Some(format!("{CACHED_RESULT_NOT_RESTORED}: {error}"));
                 continue;
             }
         };

@@ -108,6 +108,7 @@ pub(crate) struct Shared {
     /// Locked while the node copies missing chunks.
     pub(crate) copying_chunks: tokio::sync::Mutex<()>,
     pub(crate) first_check: blobs::FirstCheck,
+    pub(crate) verifications: blobs::Verifications,
     pub(crate) storage_cache: quotas::StorageCache,
     pub(crate) listeners: crate::listeners::ListenerIndex,
     pub(crate) object_sizes: crate::object_sizes::ObjectSizes,
@@ -199,6 +200,7 @@ impl Node {
             start_pauses: crate::start_pauses::StartPauses::default(),
             copying_chunks: tokio::sync::Mutex::default(),
             first_check: blobs::FirstCheck::default(),
+            verifications: blobs::Verifications::default(),
             storage_cache: quotas::StorageCache::default(),
             listeners: Default::default(),
             object_sizes: Default::default(),

@@ -3,6 +3,7 @@
 
 mod artifacts;
 mod backups;
+mod damage;
 mod directory_caches;
 mod lost_files;
 mod moves;

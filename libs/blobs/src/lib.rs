@@ -50,7 +50,9 @@ pub use inventory::{EntryKind, Fingerprint, Inventory};
 pub use layers::{Conflict, MergedSnapshot, merge, save_layer};
 pub use local::{DamagedArea, LocalStore, StoreSize, SweepResult};
 #[cfg(feature = "object-store")]
-pub use object::{GRACE_PERIOD, ObjectStore, PackAccess, Registration, StoredList, SweepOutcome};
+pub use object::{
+    GRACE_PERIOD, KnownPacks, ObjectStore, PackAccess, Registration, StoredList, SweepOutcome,
+};
 pub use options::{Options, Progress};
 pub use packs::{
     MAX_PACK_BYTES, Pack, PackList, PackName, PackWriter, PackedSnapshot, ReadPack, WritePack,

@@ -9,12 +9,14 @@
 //! a chunk that is older than a week is reported as missing, so that the save writes it again.
 
 mod connect;
+mod damage;
 mod files;
 mod merged;
 mod packed;
 mod presence;
 mod registrations;
 mod sweep;
+mod verify;
 
 use std::collections::HashSet;
 use std::future::Future;
@@ -31,9 +33,11 @@ use tokio::runtime::Runtime;
 use url::Url;
 
 use crate::{ChunkId, ChunkStore, EncodedChunk, Error, MAX_PACKED, Result};
+use damage::MarkerCache;
 use packed::SnapshotCache;
 use sweep::DeletionLocks;
 
+pub use damage::KnownPacks;
 pub use packed::{PackAccess, StoredList};
 pub use registrations::Registration;
 pub use sweep::{GRACE_PERIOD, SweepOutcome};
@@ -76,6 +80,7 @@ pub struct ObjectStore {
     runtime: Option<Runtime>,
     deletion_locks: DeletionLocks,
     snapshots: SnapshotCache,
+    markers: MarkerCache,
 }
 
 impl ObjectStore {
@@ -119,6 +124,7 @@ impl ObjectStore {
             runtime: Some(runtime),
             deletion_locks: DeletionLocks::new(),
             snapshots: SnapshotCache::default(),
+            markers: MarkerCache::default(),
         })
     }
 

@@ -2,14 +2,16 @@
 //!
 //! The identity of the member is written last, so that an interrupted restore cannot be started.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::BTreeSet;
 use std::io::Read;
 use std::path::Path;
 use std::sync::Mutex;
 use std::time::SystemTime;
 
 use serde::Serialize;
-use tenon_blobs::{ChunkId, ChunkStore, LocalStore, ObjectStore, Registration, SnapshotId};
+use tenon_blobs::{
+    ChunkId, ChunkStore, KnownPacks, LocalStore, ObjectStore, Registration, SnapshotId,
+};
 use tenon_journal::disk;
 use tenon_proto::raft::v1::Chunk;
 use tenon_replica::Error;
@@ -167,7 +169,7 @@ fn restore_files(
             created: SystemTime::now(),
             snapshots: owners.snapshots(),
         })?;
-        let (mut unpacked, mut packs) = (BTreeSet::new(), HashSet::new());
+        let (mut unpacked, mut packs) = (BTreeSet::new(), KnownPacks::default());
         for snapshot in owners.snapshots() {
             if !store.has_all_packs(snapshot, &mut packs)? {
                 unpacked.insert(snapshot);

@@ -26,15 +26,19 @@ pub struct ClusterChunks {
     abandoned: CancellationToken,
     /// The snapshot that is being read.
     snapshot: Mutex<Option<SnapshotId>>,
+    /// Whether a missing chunk makes the snapshot a suspect. The checks themselves must not do this.
+    reports_losses: bool,
 }
 
 impl ClusterChunks {
-    /// Creates a store that sends its requests through `node`.
+    /// Creates a store that sends its requests through `node`. If it cannot find a chunk, it requests a
+    /// verification of the snapshot.
     pub fn new(node: &Handle) -> ClusterChunks {
         ClusterChunks {
             node: node.clone(),
             abandoned: CancellationToken::new(),
             snapshot: Mutex::default(),
+            reports_losses: true,
         }
     }
 
@@ -61,7 +65,7 @@ impl Handle {
         &self,
         read: impl FnOnce(&dyn ChunkStore) -> tenon_fault::Result<T> + Send + 'static,
     ) -> tenon_fault::Result<T> {
-        let store = ClusterChunks::new(self);
+        let store = ClusterChunks { reports_losses: false, ..ClusterChunks::new(self) };
         let _cancel_on_drop = store.abandoned.clone().drop_guard();
         with_permit(&self.shared.chunk_peers.chunk_reads, blocking(move || read(&store))).await
     }
@@ -73,6 +77,18 @@ impl Handle {
         read: impl FnOnce(&dyn ChunkStore) -> tenon_fault::Result<T> + Send + 'static,
     ) -> tenon_fault::Result<T> {
         with_permit(&self.shared.chunk_peers.manifest_reads, self.read_chunks(read)).await
+    }
+
+    /// Passes on the result of reading a snapshot, and requests a verification if a chunk is missing.
+    pub async fn suspect_if_missing<T>(
+        &self,
+        snapshot: SnapshotId,
+        result: tenon_fault::Result<T>,
+    ) -> tenon_fault::Result<T> {
+        if result.as_ref().is_err_and(|fault| fault.code() == codes::NOT_FOUND_CHUNK) {
+            self.suspect_snapshot(snapshot.to_string()).await;
+        }
+        result
     }
 
     /// Returns whether a snapshot is complete, with the check of [`Handle::check_snapshots`].
@@ -156,11 +172,14 @@ impl ChunkStore for ClusterChunks {
         let mut chunks = Vec::with_capacity(ids.len());
         for ids in ids.chunks(MAX_CHUNKS_PER_REQUEST) {
             let first = ids.first().copied();
-            chunks.extend(self.wait(
-                "get chunks",
-                first,
-                self.node.get_chunks_of(snapshot, ids.to_vec()),
-            )?);
+            let read = async {
+                let result = self.node.get_chunks_of(snapshot, ids.to_vec()).await;
+                match snapshot.filter(|_| self.reports_losses) {
+                    Some(snapshot) => self.node.suspect_if_missing(snapshot, result).await,
+                    None => result,
+                }
+            };
+            chunks.extend(self.wait("get chunks", first, read)?);
         }
         Ok(chunks)
     }

@@ -1,14 +1,15 @@
 //! Marks claims, artifacts and cached tasks as lost if their chunks are gone, and reverts this if
 //! the chunks return.
 //!
-//! All snapshots are checked when a node starts, and regularly by the leader. A single snapshot is
-//! checked as soon as a task or a download cannot read it. A check that fails changes nothing.
+//! All snapshots are checked when a node starts, and regularly by the leader. These checks only look
+//! for the chunks. If a task or a download cannot read a snapshot, its content is verified too
+//! ([`super::verification`]). A check that fails changes nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Weak;
 use std::time::Duration;
 
-use tenon_blobs::SnapshotId;
+use tenon_blobs::{ChunkId, SnapshotId};
 use tenon_consensus::Role;
 use tenon_fault::Result;
 use tenon_replica::Coordinator;
@@ -133,10 +134,25 @@ impl Handle {
         self.check_files(Scope::All).await
     }
 
-    /// Requests a check of a snapshot that could not be read.
+    /// Requests a verification of a snapshot that could not be read.
     pub async fn suspect_snapshot(&self, snapshot: String) {
+        self.add_suspects([Suspect::Snapshot(snapshot)]).await;
+    }
+
+    /// Requests a verification of the downloads to which these chunks belong, because one of them
+    /// could not be read.
+    pub async fn suspect_chunks(&self, ids: &[ChunkId]) {
+        self.add_suspects(ids.iter().map(|id| Suspect::Chunk(id.to_string()))).await;
+    }
+
+    /// Requests a check of whether a lost snapshot has returned.
+    pub async fn recheck_lost_snapshot(&self, snapshot: String) {
+        self.add_suspects([Suspect::Lost(snapshot)]).await;
+    }
+
+    async fn add_suspects(&self, new: impl IntoIterator<Item = Suspect>) {
         if let Some(suspects) = self.suspects().await {
-            suspects.add(Suspect::Snapshot(snapshot));
+            new.into_iter().for_each(|suspect| suspects.add(suspect));
         }
     }
 
@@ -177,10 +193,18 @@ impl Handle {
 
     async fn examine_suspects(&self, suspects: BTreeSet<Suspect>, is_leader: bool) -> Result<()> {
         let mut command = empty_command();
+        let mut unreadable: BTreeSet<SnapshotId> = BTreeSet::new();
+        let mut chunks: BTreeSet<ChunkId> = BTreeSet::new();
         let mut snapshots = BTreeSet::new();
         for suspect in suspects {
             match suspect {
-                Suspect::Snapshot(id) => _ = snapshots.insert(id),
+                // Each member verifies its own disk, but one reader is enough for an object store.
+                Suspect::Reported(_) if !is_leader && self.has_object_store() => {}
+                Suspect::Snapshot(id) | Suspect::Reported(id) => {
+                    unreadable.extend(id.parse::<SnapshotId>())
+                }
+                Suspect::Chunk(id) => chunks.extend(id.parse::<ChunkId>()),
+                Suspect::Lost(id) => _ = snapshots.insert(id),
                 Suspect::Directory(directory) if is_leader => {
                     command.missing_directories.push(directory);
                 }
@@ -189,7 +213,28 @@ impl Handle {
             }
         }
         self.store_marks(command).await?;
-        self.check_files(Scope::Only(&snapshots)).await
+        if !chunks.is_empty() {
+            match self.find_failed_downloads(chunks).await {
+                Ok(failed) => unreadable.extend(failed),
+                Err(error) => tracing::warn!(%error, "cannot find the files of a failed download"),
+            }
+        }
+        let mut has_found_loss = false;
+        for snapshot in unreadable {
+            match self.verify_suspect(snapshot).await {
+                Ok(is_incomplete) => has_found_loss |= is_incomplete,
+                Err(error) => tracing::warn!(%snapshot, %error, "cannot verify stored files"),
+            }
+            snapshots.insert(snapshot.to_string());
+        }
+        if !snapshots.is_empty() {
+            self.check_files(Scope::Only(&snapshots)).await?;
+        }
+        if has_found_loss {
+            // Other snapshots can need the same chunks.
+            self.check_all_files().await?;
+        }
+        Ok(())
     }
 
     async fn check_files(&self, scope: Scope<'_>) -> Result<()> {
@@ -241,7 +286,7 @@ impl Handle {
             let is_lost = self.is_snapshot_lost(snapshot, present).await?;
             if is_lost && marks.has_intact {
                 command.lost.insert(id.clone());
-            } else if !is_lost && marks.has_lost {
+            } else if !is_lost && marks.has_lost && self.confirm_repair(snapshot).await? {
                 command.found.insert(id.clone());
             }
         }

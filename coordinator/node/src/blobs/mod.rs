@@ -25,6 +25,7 @@ mod presence;
 mod receipts;
 mod stores;
 mod tickets;
+mod verification;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -55,6 +56,7 @@ pub(crate) use owners::snapshots_of;
 pub use packs::Commit;
 pub use receipts::Holder;
 pub(crate) use stores::Stores;
+pub(crate) use verification::Verifications;
 
 /// The timeout for a request to another node.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);

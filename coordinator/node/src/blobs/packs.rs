@@ -52,6 +52,23 @@ impl Handle {
         self.with_object_store(move |store| store.find_list(snapshot)).await
     }
 
+    /// Like [`Handle::find_pack_list`], but returns `None` if the packs are known to be damaged. An
+    /// agent then asks for single chunks, which can have other copies, and saves without these packs.
+    pub async fn find_intact_pack_list(
+        &self,
+        snapshot: SnapshotId,
+    ) -> Result<Option<Arc<StoredList>>> {
+        let Some(stored) = self.find_pack_list(snapshot).await? else { return Ok(None) };
+        self.with_object_store(move |store| {
+            if !store.was_damaged(&stored.list)? {
+                return Ok(Some(stored));
+            }
+            // Another coordinator may have accepted a new list.
+            read_intact_list(store, snapshot)
+        })
+        .await
+    }
+
     /// Lets `holder` read packs of a snapshot.
     pub async fn grant_packs(
         &self,
@@ -59,10 +76,18 @@ impl Handle {
         snapshot: SnapshotId,
         names: Vec<PackName>,
     ) -> Result<PackGrants> {
-        let stored = self.find_pack_list(snapshot).await?;
-        let own: HashSet<PackName> =
-            stored.iter().flat_map(|it| it.list.packs()).map(|pack| pack.name).collect();
-        if let Some(name) = names.iter().find(|name| !own.contains(name)) {
+        let find_foreign = |stored: Option<Arc<StoredList>>| {
+            let packs = stored.iter().flat_map(|stored| stored.list.packs());
+            let own: HashSet<PackName> = packs.map(|pack| pack.name).collect();
+            names.iter().find(|name| !own.contains(name)).copied()
+        };
+        let mut foreign = find_foreign(self.find_pack_list(snapshot).await?);
+        if foreign.is_some() && self.has_object_store() {
+            // Another coordinator may have accepted a new list.
+            foreign =
+                find_foreign(self.with_object_store(move |store| store.read_list(snapshot)).await?);
+        }
+        if let Some(name) = foreign {
             return Err(unusable_packs(&format!("snapshot {snapshot} has no pack {name}")));
         }
         self.create_grants(holder, PackAccess::Read, names).await
@@ -148,14 +173,18 @@ impl Handle {
             Some(base) => self.find_pack_list(base).await?,
             None => None,
         };
-        let existing = match commit.base == Some(snapshot) {
-            true => base.clone(),
-            false => self.find_usable_list(snapshot, deadline).await?,
+        let existing = if commit.base == Some(snapshot) {
+            self.with_object_store(move |store| read_intact_list(store, snapshot)).await?
+        } else {
+            self.find_usable_list(snapshot, deadline).await?
         };
         // An agent that can read a snapshot must not be able to replace its packs.
         let (list, source) = match existing {
             Some(existing) if existing.age() < LIST_REFRESH_AGE => return Ok(()),
             Some(existing) => (existing.list.clone(), Some(existing)),
+            None if commit.base == Some(snapshot) => {
+                return Err(unusable_packs("files of the previous snapshot are lost"));
+            }
             None => {
                 self.check_packs(holder, &commit, base.as_deref()).await?;
                 (commit.list, base)
@@ -180,7 +209,8 @@ impl Handle {
         snapshot: SnapshotId,
         deadline: Instant,
     ) -> Result<Option<Arc<StoredList>>> {
-        let Some(stored) = self.find_pack_list(snapshot).await? else { return Ok(None) };
+        let stored = self.with_object_store(move |store| read_intact_list(store, snapshot)).await?;
+        let Some(stored) = stored else { return Ok(None) };
         let packs = stored.list.packs().to_vec();
         let is_usable = self.is_protected(&stored, deadline).await?
             && self.with_object_store(move |store| store.absent_packs(&packs)).await?.is_empty();
@@ -193,8 +223,8 @@ impl Handle {
             || self.is_snapshot_of(stored.list.snapshot(), |_| true, deadline).await?)
     }
 
-    /// Fails unless each pack of a new snapshot exists, and belongs to its base or was written by
-    /// `holder`.
+    /// Fails unless each pack of a new snapshot exists, is not known to be damaged, and belongs to its
+    /// base or was written by `holder`.
     async fn check_packs(
         &self,
         holder: Option<&Holder>,
@@ -209,6 +239,14 @@ impl Handle {
         let is_foreign = |pack: &&Pack| !inherited.contains(pack) && !written.contains(&pack.name);
         if let Some(pack) = packs.iter().find(is_foreign) {
             return Err(unusable_packs(&format!("pack {} has no valid ticket", pack.name)));
+        }
+        let old: Vec<Pack> =
+            packs.iter().filter(|pack| inherited.contains(pack)).copied().collect();
+        if !old.is_empty() {
+            let damaged = self.with_object_store(move |store| store.damaged_packs(&old)).await?;
+            if let Some(pack) = damaged.iter().next() {
+                return Err(unusable_packs(&format!("pack {} is damaged or missing", pack.name)));
+            }
         }
         // The store may have lost an old pack. And on the agent's network, another server may respond
         // at the address of the store.
@@ -254,6 +292,17 @@ impl Handle {
     ) -> Result<T> {
         let result = self.with_stores(move |stores| stores.shared().map(work).transpose()).await?;
         result.ok_or_else(|| unusable_packs("this coordinator has no object store"))
+    }
+}
+
+/// Reads the list of a snapshot from the store. Returns `None` if its packs are known to be damaged.
+fn read_intact_list(
+    store: &ObjectStore,
+    snapshot: SnapshotId,
+) -> tenon_blobs::Result<Option<Arc<StoredList>>> {
+    match store.read_list(snapshot)? {
+        Some(stored) if !store.is_damaged(&stored.list)? => Ok(Some(stored)),
+        _ => Ok(None),
     }
 }
 

@@ -1,11 +1,12 @@
 //! Determines whether the cluster still has all chunks of a snapshot.
 //!
 //! A chunk only counts as absent if every single member confirms that none of its stores has it. If
-//! a member or a store does not respond, the result is an error.
+//! a member or a store does not respond, the result is an error. A damaged chunk counts as absent
+//! once a coordinator has read it ([`super::verification`]).
 
 use std::collections::{BTreeSet, HashSet};
 
-use tenon_blobs::{ChunkId, ChunkStore, Error, Pack, SnapshotId, sorted_chunks_of};
+use tenon_blobs::{ChunkId, ChunkStore, Error, KnownPacks, SnapshotId, sorted_chunks_of};
 use tenon_fault::Result;
 use tenon_proto::agent::v1::ChunkIds;
 use tenon_proto::raft::v1::ChunksRequest;
@@ -22,7 +23,7 @@ const BATCH_SIZE: usize = 1024;
 #[derive(Default)]
 pub(super) struct PresentObjects {
     chunks: HashSet<ChunkId>,
-    packs: HashSet<Pack>,
+    packs: KnownPacks,
 }
 
 impl Handle {
@@ -74,7 +75,7 @@ impl Handle {
             for absent in stores.find_uncopied(chunks.iter().copied())? {
                 chunks.remove(&absent);
             }
-            Ok(PresentObjects { chunks, packs: HashSet::new() })
+            Ok(PresentObjects { chunks, packs: KnownPacks::default() })
         })
         .await
     }

@@ -78,7 +78,7 @@ impl Store {
             ids.iter().filter(|id| found.iter().all(|chunk| chunk.id != **id)).copied().collect()
         };
         let mut found = store.read_recently_packed(snapshot, ids)?;
-        found.extend(self.read_unpacked(&absent_from(&found))?);
+        found.extend(store.read_verified(&absent_from(&found))?);
         let left = absent_from(&found);
         // A download begins with a request for the root alone.
         let root = (ids.len() == 1).then(|| SnapshotId(ids[0]));

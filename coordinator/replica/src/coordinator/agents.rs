@@ -299,6 +299,7 @@ impl Coordinator {
             // An agent repeats each report until it is acknowledged. A report that cannot be
             // decoded is therefore skipped and acknowledged.
             caches::note_suspects(&self.replica, &report);
+            self.replica.note_unrestored_results(&report);
             let decoded = wire::report_from_wire(report).ok().filter(|(attempt, report)| {
                 // Older coordinators cannot apply these reports.
                 let is_supported =

@@ -10,10 +10,12 @@ use tenon_engine::claims::{ClaimUse, Files};
 use tenon_engine::report::Outcome;
 use tenon_engine::shared::ClaimDirectory;
 use tenon_engine::{AttemptId, Report};
+use tenon_proto::agent::v1::{self as proto, CACHED_RESULT_NOT_RESTORED, report};
 use tokio::sync::Notify;
 
 use super::Replica;
 use crate::codes;
+use crate::wire::attempt_from_wire;
 
 /// The maximum number of suspects that wait for their check. Further ones are ignored.
 const MAX_SUSPECTS: usize = 1000;
@@ -21,8 +23,14 @@ const MAX_SUSPECTS: usize = 1000;
 /// Stored files that may be lost.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Suspect {
-    /// The snapshot with this ID could not be read.
+    /// The snapshot with this ID could not be read. Only this coordinator knows about it.
     Snapshot(String),
+    /// An attempt could not restore the snapshot with this ID. All coordinators apply its report.
+    Reported(String),
+    /// The snapshot with this ID is marked as lost, and may have returned.
+    Lost(String),
+    /// A download that does not name its snapshot could not get the chunk with this ID.
+    Chunk(String),
     /// An agent has reported that it does not have the only copy of a claim.
     Directory(ClaimDirectory),
 }
@@ -61,6 +69,25 @@ impl Replica {
         &self.suspects
     }
 
+    /// Requests a check of the cached results with declared inputs that an agent could not restore.
+    pub(crate) fn note_unrestored_results(&self, report: &proto::Report) {
+        let Some(report::What::Ended(proto::Ended { inputs: Some(used), .. })) = &report.what
+        else {
+            return;
+        };
+        if !used.miss.starts_with(CACHED_RESULT_NOT_RESTORED) {
+            return;
+        }
+        let Ok(attempt) = attempt_from_wire(report.attempt.clone()) else { return };
+        for result in self.engine.input_candidates(&attempt) {
+            if result.inputs.as_ref().is_some_and(|key| key.digest == used.digest) {
+                for snapshot in result.snapshots() {
+                    self.suspects.add(Suspect::Snapshot(snapshot.id.clone()));
+                }
+            }
+        }
+    }
+
     /// Requests a check of an attempt's claims if the report says that they are not available.
     pub(super) fn note_suspects(&self, attempt: &AttemptId, report: &Report) {
         let Report::Ended { outcome: Outcome::Infra { reason, .. }, .. } = report else { return };
@@ -68,7 +95,7 @@ impl Replica {
         if reason == codes::INFRA_WORKSPACE_RESTORE {
             for used in uses {
                 if let Files::Saved(snapshot) = used.files {
-                    self.suspects.add(Suspect::Snapshot(snapshot));
+                    self.suspects.add(Suspect::Reported(snapshot));
                 }
             }
         } else if reason == codes::INFRA_WORKSPACE_LOST {

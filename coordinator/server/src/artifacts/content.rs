@@ -58,7 +58,7 @@ impl Api {
         };
         if record.lost {
             // The files may have returned since the last check.
-            self.node.suspect_snapshot(snapshot.to_string()).await;
+            self.node.recheck_lost_snapshot(snapshot.to_string()).await;
             return Err(lost_error(record));
         }
         let files = match self.artifact_manifests.get(snapshot) {

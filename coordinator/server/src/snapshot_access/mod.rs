@@ -103,12 +103,16 @@ impl Api {
     ) -> Result<Vec<EncodedChunk>> {
         let chunks = match self.node.get_chunks(ids.clone()).await {
             Err(fault) if fault.code() == codes::NOT_FOUND_CHUNK && self.node.may_have_packs() => {
-                self.before_deadline(context, self.find_in_packs(ids, context))
-                    .await?
-                    .ok_or(fault)?
+                let search = self.find_in_packs(ids.clone(), context);
+                self.before_deadline(context, search).await?.ok_or(fault)
             }
-            chunks => chunks?,
+            chunks => chunks,
         };
+        if chunks.as_ref().is_err_and(|fault| fault.code() == codes::NOT_FOUND_CHUNK) {
+            self.node.suspect_chunks(&ids).await;
+        }
+        let chunks = chunks?;
+        self.node.note_download(&chunks).await?;
         let Some(holder) = restricted_holder(&context.caller) else { return Ok(chunks) };
         let copies = chunks.clone();
         let wanted: Vec<_> =

@@ -26,7 +26,7 @@ impl Api {
             return Ok(OpenSnapshotResponse::default());
         }
         let snapshot = self.check_agent_can_read(&request.snapshot, context).await?;
-        let stored = self.node.find_pack_list(snapshot).await?;
+        let stored = self.node.find_intact_pack_list(snapshot).await?;
         Ok(OpenSnapshotResponse { list: stored.map_or_else(Vec::new, |it| it.list.encode()) })
     }
 

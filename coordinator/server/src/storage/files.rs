@@ -60,7 +60,8 @@ impl Api {
             list_first(snapshot, store, &Options::default(), MAX_LISTED_FILES, MAX_LISTED_BYTES)
                 .map_err(|error| chunks::to_fault(&error))
         });
-        let listing = self.before_deadline(&context, listing).await?;
+        let listing = self.before_deadline(&context, listing).await;
+        let listing = self.node.suspect_if_missing(snapshot, listing).await?;
         Ok(FilesView {
             files: listing.entries.iter().map(file_view).collect(),
             more: listing.has_more,
@@ -86,7 +87,8 @@ impl Api {
         let namespace = self.read(&context, run, move |node| node.get_run(run)).await?.namespace;
         let download = self.start_download(&namespace, &context).await?;
         let found = self.node.read_manifest(move |store| find_file(snapshot, store, &wanted));
-        download.stream_file(self.before_deadline(&context, found).await?).await
+        let found = self.before_deadline(&context, found).await;
+        download.stream_file(self.node.suspect_if_missing(snapshot, found).await?).await
     }
 
     async fn find_snapshot(

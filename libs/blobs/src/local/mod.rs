@@ -7,11 +7,12 @@
 //!
 //! A complete pack ends with a trailer that lists its chunks. When the store is opened, it reads
 //! only these trailers, and the whole content of packs without one. Damaged chunks count as
-//! missing, and are reported by [`LocalStore::damage`]. The index needs about 64 bytes of memory
-//! for each chunk.
+//! missing, also after a restart, and are reported by [`LocalStore::damage`]. The index
+//! needs about 64 bytes of memory for each chunk.
 //!
 //! `pack.rs` describes the format of packs, and `sweep.rs` the removal of unneeded chunks.
 
+mod damage_list;
 mod handles;
 mod pack;
 mod scan;
@@ -156,7 +157,7 @@ impl LocalStore {
         }
         let next_number = index.packs.keys().last().map_or(1, |last| last + 1);
         damage.truncate(MAX_DAMAGE_ENTRIES);
-        Ok(LocalStore {
+        let store = LocalStore {
             dir: dir.to_owned(),
             keep_free,
             opened: Instant::now(),
@@ -168,7 +169,9 @@ impl LocalStore {
             shared: AtomicU32::new(0),
             closes_on_drop: false,
             _lock: lock,
-        })
+        };
+        store.recheck_damage()?;
+        Ok(store)
     }
 
     /// Closes the store. If the newest pack file is large, a list of its chunks is appended, so
@@ -304,6 +307,8 @@ impl LocalStore {
             index.places.remove(&id);
         }
         drop(index);
+        // If this fails, the first read after a restart finds the damage again.
+        let _ = self.remember_damage(id);
         let mut damage = lock(&self.damage);
         if damage.len() < MAX_DAMAGE_ENTRIES {
             damage.push(DamagedArea {

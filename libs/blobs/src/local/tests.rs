@@ -261,3 +261,23 @@ fn full_disk_loses_no_stored_chunk() {
     let store = LocalStore::open(&dir, 0).unwrap();
     assert_eq!(store.get(&ids(&refused)).unwrap(), refused);
 }
+
+#[test]
+fn damaged_chunk_stays_missing_after_reopening_until_it_is_stored_again() {
+    let dir = tempfile::tempdir().unwrap();
+    let all = chunks(0..10);
+    let store = LocalStore::open(dir.path(), 0).unwrap();
+    store.put(&all).unwrap();
+    store.seal(&mut lock(&store.appender)).unwrap();
+    let place = lock(&store.index).places[&all[3].id];
+    let file = OpenOptions::new().write(true).open(&pack_files(dir.path())[0]).unwrap();
+    file.write_all_at(b"????", u64::from(place.offset) + 60).unwrap();
+    assert_eq!(store.get(&ids(&all)).unwrap_err().code(), "blobs/damaged-chunk");
+    drop(store);
+    for _ in 0..2 {
+        let store = LocalStore::open(dir.path(), 0).unwrap();
+        assert_eq!(store.missing(&ids(&all)).unwrap(), [all[3].id]);
+    }
+    LocalStore::open(dir.path(), 0).unwrap().put(&all).unwrap();
+    assert_eq!(LocalStore::open(dir.path(), 0).unwrap().get(&ids(&all)).unwrap(), all);
+}

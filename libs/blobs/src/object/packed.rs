@@ -36,7 +36,7 @@ pub struct StoredList {
     /// The content of the list.
     pub list: PackList,
     /// The time of the write, in seconds since 1970 by the clock of the store.
-    written: i64,
+    pub(super) written: i64,
 }
 
 impl StoredList {
@@ -176,17 +176,6 @@ impl ObjectStore {
         Ok(found)
     }
 
-    /// Returns whether a snapshot is stored in packs, and all of them exist. The packs in `present`
-    /// are not looked up, and those that are found are added to it.
-    pub fn has_all_packs(&self, snapshot: SnapshotId, present: &mut HashSet<Pack>) -> Result<bool> {
-        let Some(stored) = self.read_list(snapshot)? else { return Ok(false) };
-        let mut packs = stored.list.packs().to_vec();
-        packs.retain(|pack| !present.contains(pack));
-        let absent = self.absent_packs(&packs)?;
-        present.extend(packs.into_iter().filter(|pack| !absent.contains(pack)));
-        Ok(absent.is_empty())
-    }
-
     /// Deletes the lists of a snapshot that has lost packs, and that was stored again as single chunks.
     pub fn remove_lists(&self, snapshot: SnapshotId) -> Result<()> {
         for page in self.list_pages(&format!("{LISTS}/{snapshot}")) {
@@ -211,8 +200,17 @@ impl ObjectStore {
 
     /// Returns those of the requested chunks that are intact in the packs of `snapshot`.
     pub fn read_packed(&self, snapshot: SnapshotId, ids: &[ChunkId]) -> Result<Vec<EncodedChunk>> {
-        let packed = self.open_packed(snapshot)?;
-        packed.map_or(Ok(Vec::new()), |packed| self.read_intact(&packed, ids))
+        let Some(packed) = self.open_packed(snapshot)? else { return Ok(Vec::new()) };
+        let found = self.read_intact(&packed, ids)?;
+        let is_found = |id: &ChunkId| found.iter().any(|chunk| chunk.id == *id);
+        if ids.iter().all(|id| is_found(id) || !packed.contains(id)) {
+            return Ok(found);
+        }
+        // Another process may have repaired the snapshot since its list was cached.
+        if self.read_list(snapshot)?.is_none_or(|stored| stored.list == *packed.list()) {
+            return Ok(found);
+        }
+        self.open_packed(snapshot)?.map_or(Ok(found), |packed| self.read_intact(&packed, ids))
     }
 
     /// Like [`ObjectStore::read_packed`], but only searches the snapshots that were read recently.
@@ -233,12 +231,24 @@ impl ObjectStore {
         Ok(found)
     }
 
-    /// Returns those of the requested chunks that are not in an existing pack of `snapshot`.
+    /// Returns those of the requested chunks that are not in an existing pack of `snapshot`, or that
+    /// are known to be damaged there. Without an intact table, this applies to all chunks.
     pub fn filter_unpacked(&self, snapshot: SnapshotId, ids: &[ChunkId]) -> Result<Vec<ChunkId>> {
+        // The cache would hide that the stored list is damaged.
+        if self.read_list(snapshot)?.is_none() {
+            return Ok(ids.to_vec());
+        }
         let Some(packed) = self.open_packed(snapshot)? else { return Ok(ids.to_vec()) };
-        let packs: HashSet<Pack> = ids.iter().filter_map(|id| packed.find_pack(id)).collect();
-        let absent = self.absent_packs(&Vec::from_iter(packs))?;
-        let is_lost = |id: &ChunkId| packed.find_pack(id).is_some_and(|it| absent.contains(&it));
+        let mut packs: HashSet<Pack> = ids.iter().filter_map(|id| packed.find_pack(id)).collect();
+        packs.extend(packed.list().table_chunks().map(|(_, pack)| pack));
+        let packs = Vec::from_iter(packs);
+        let mut damage = self.find_damage(&packs)?;
+        damage.absent.extend(self.absent_packs(&packs)?);
+        if damage.affects_table(packed.list()) {
+            return Ok(ids.to_vec());
+        }
+        let is_lost =
+            |id: &ChunkId| packed.find_pack(id).is_some_and(|pack| damage.affects(id, &pack));
         Ok(ids.iter().filter(|id| !packed.contains(id) || is_lost(id)).copied().collect())
     }
 
@@ -264,7 +274,7 @@ impl ObjectStore {
         Ok(chunks)
     }
 
-    fn pack_path(&self, name: PackName) -> Path {
+    pub(super) fn pack_path(&self, name: PackName) -> Path {
         let name = name.to_string();
         self.root.clone().join(PACKS).join(&name[..2]).join(name.as_str())
     }

@@ -11,6 +11,8 @@
 //!
 //! This module does no I/O. The caller supplies the functions that transfer packs.
 
+#[cfg(feature = "object-store")]
+mod content;
 mod list;
 mod read;
 #[cfg(test)]

@@ -16,7 +16,7 @@ const MAX_GAP_BYTES: u32 = 128 << 10;
 pub struct PackedSnapshot {
     list: PackList,
     /// The places of all chunks except the root, sorted by ID.
-    table: Places,
+    pub(super) table: Places,
 }
 
 impl PackedSnapshot {
@@ -80,7 +80,7 @@ impl PackedSnapshot {
 }
 
 /// Returns the content of the places whose packs exist.
-fn read_places(
+pub(super) fn read_places(
     packs: &[Pack],
     mut places: Places,
     read: ReadPack<'_>,

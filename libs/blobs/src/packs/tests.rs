@@ -1,6 +1,8 @@
 //! Tests of saving and restoring with packs, and of their garbage collection.
 
-use std::collections::{BTreeSet, HashSet};
+mod damage;
+
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -11,8 +13,8 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::{
-    ChunkId, ChunkStore, Description, EncodedChunk, Error, ObjectStore, Options, Registration,
-    SaveResult, SnapshotId, restore, save,
+    ChunkId, ChunkStore, Description, EncodedChunk, Error, KnownPacks, ObjectStore, Options,
+    Registration, SaveResult, SnapshotId, restore, save,
 };
 
 /// An object store that is used like an agent does, and counts the transfers of packs.
@@ -85,7 +87,7 @@ impl Bucket {
     }
 
     fn is_complete(&self, id: SnapshotId) -> bool {
-        self.store.has_all_packs(id, &mut HashSet::new()).unwrap()
+        self.store.has_all_packs(id, &mut KnownPacks::default()).unwrap()
     }
 
     fn let_days_pass(&self, days: u64) {

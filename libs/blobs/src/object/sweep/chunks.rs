@@ -4,7 +4,7 @@
 //! immediately before its deletion.
 
 use std::collections::{BTreeSet, HashSet};
-use std::sync::{PoisonError, RwLock, RwLockReadGuard};
+use std::sync::{PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -35,6 +35,11 @@ impl DeletionLocks {
         let groups: BTreeSet<usize> = chunks.iter().map(|chunk| lock_index(&chunk.id)).collect();
         let lock = |index: usize| self.0[index].read().unwrap_or_else(PoisonError::into_inner);
         groups.into_iter().map(lock).collect()
+    }
+
+    /// Prevents writes of this chunk, and of all others with its lock, until the result is dropped.
+    pub fn exclude_writes(&self, id: &ChunkId) -> RwLockWriteGuard<'_, ()> {
+        self.0[lock_index(id)].write().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -91,8 +96,7 @@ impl Sweep<'_> {
             if self.must_stop()? {
                 return Ok(false);
             }
-            let lock = &self.store.deletion_locks.0[lock_index(&batch[0])];
-            let _no_writes = lock.write().unwrap_or_else(PoisonError::into_inner);
+            let _no_writes = self.store.deletion_locks.exclude_writes(&batch[0]);
             match self.store.delete_if_written_before(cutoff, batch) {
                 Ok(count) => self.outcome.deleted += count,
                 Err(error) => self.failure = Some(error),
@@ -104,7 +108,11 @@ impl Sweep<'_> {
 
 impl ObjectStore {
     /// Deletes those chunks that are still older than `cutoff`, and returns their number.
-    pub(super) fn delete_if_written_before(&self, cutoff: i64, ids: &[ChunkId]) -> Result<u64> {
+    pub(in crate::object) fn delete_if_written_before(
+        &self,
+        cutoff: i64,
+        ids: &[ChunkId],
+    ) -> Result<u64> {
         let deletions = ids.iter().map(|id| {
             let (objects, path) = (self.objects.clone(), self.path(id));
             let deletion = async move {

@@ -1,16 +1,17 @@
-//! Deletes the lists of unneeded snapshots, and then the packs that no remaining list names.
+//! Deletes the lists of unneeded snapshots, then the packs that no remaining list names, and then
+//! the markers of these packs.
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use object_store::path::Path;
 use object_store::{ObjectMeta, ObjectStoreExt as _};
 
 use super::{GRACE_SECONDS, Sweep};
+use crate::object::damage::{MARKERS, pack_of};
 use crate::object::packed::{LISTS, PACKS, list_order, snapshot_of};
 use crate::object::{MAX_CONCURRENT_REQUESTS, now};
-use crate::{PackList, PackName, Result, SnapshotId};
+use crate::{Error, PackList, PackName, Result, SnapshotId};
 
 impl Sweep<'_> {
     pub(super) fn delete_packs(&mut self) -> Result<()> {
@@ -26,6 +27,25 @@ impl Sweep<'_> {
                 break;
             }
             self.delete(&unneeded);
+        }
+        self.delete_markers(&named)
+    }
+
+    /// Deletes the markers of the packs that no longer exist, and that no list names.
+    fn delete_markers(&mut self, named: &HashSet<PackName>) -> Result<()> {
+        for page in self.store.list_pages(MARKERS) {
+            for marker in page? {
+                let Some(pack) = pack_of(&marker.location) else { continue };
+                if named.contains(&pack) || self.store.find_pack_object(pack)?.is_some() {
+                    continue;
+                }
+                if self.delete(&[marker])
+                    && let Some(directory) = self.store.directory()
+                {
+                    // This fails if the pack has another marker.
+                    let _ = std::fs::remove_dir(directory.join(MARKERS).join(pack.to_string()));
+                }
+            }
         }
         Ok(())
     }
@@ -64,27 +84,44 @@ impl Sweep<'_> {
     }
 
     /// Fails if a list is gone, because another cluster may have replaced it by one that this sweep
-    /// has not seen.
+    /// has not seen. Also fails if a list is unreadable, unless a later save has replaced it.
     fn add_named_packs(&self, lists: &[ObjectMeta], named: &mut HashSet<PackName>) -> Result<()> {
-        let paths: Vec<Path> = lists.iter().map(|list| list.location.clone()).collect();
-        let objects = self.store.objects.clone();
-        let packs: Vec<Vec<PackName>> = self.store.wait("read the lists of snapshots", async move {
-            let requests = stream::iter(paths).map(|path| {
-                let objects = objects.clone();
-                async move {
-                    let content = objects.get(&path).await?.bytes().await?;
-                    let list = snapshot_of(&path).map(|id| PackList::decode(id, &content));
-                    let Some(Ok(list)) = list else {
-                        let reason = format!("{path} is damaged or from a newer release; delete it to give up its files");
-                        return Err(object_store::Error::Generic { store: "list", source: reason.into() });
-                    };
-                    Ok(list.packs().iter().map(|pack| pack.name).collect())
-                }
-            });
-            requests.buffer_unordered(MAX_CONCURRENT_REQUESTS).try_collect().await
-        })?;
-        named.extend(packs.into_iter().flatten());
+        let (objects, listed) = (self.store.objects.clone(), lists.to_vec());
+        let packs: Vec<Option<Vec<PackName>>> =
+            self.store.wait("read the lists of snapshots", async move {
+                let requests = stream::iter(listed).map(|ObjectMeta { location, .. }| {
+                    let objects = objects.clone();
+                    async move {
+                        let content = objects.get(&location).await?.bytes().await?;
+                        let list = snapshot_of(&location)
+                            .and_then(|id| PackList::decode(id, &content).ok());
+                        Ok(list.map(|list| list.packs().iter().map(|pack| pack.name).collect()))
+                    }
+                });
+                requests.buffered(MAX_CONCURRENT_REQUESTS).try_collect().await
+            })?;
+        for (list, packs) in lists.iter().zip(packs) {
+            match packs {
+                Some(packs) => named.extend(packs),
+                None => named.extend(self.find_replacing_packs(list)?),
+            }
+        }
         Ok(())
+    }
+
+    /// Returns the packs of the list that has replaced an unreadable one. Fails if there is none.
+    fn find_replacing_packs(&self, list: &ObjectMeta) -> Result<Vec<PackName>> {
+        let newest = snapshot_of(&list.location).map_or(Ok(None), |id| self.store.read_list(id))?;
+        match newest.filter(|newest| newest.written >= list.last_modified.timestamp()) {
+            Some(newest) => Ok(newest.list.packs().iter().map(|pack| pack.name).collect()),
+            None => Err(Error::Remote {
+                action: format!("read the lists of snapshots in {}", self.store.url),
+                reason: format!(
+                    "{} is damaged or from a newer release; delete it to give up its files",
+                    list.location
+                ),
+            }),
+        }
     }
 
     fn is_recent(&self, object: &ObjectMeta, began: i64) -> bool {
