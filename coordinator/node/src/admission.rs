@@ -22,6 +22,7 @@ use tenon_kubernetes::{Status, body, secrets};
 use tenon_replica::wall_clock::now;
 
 use crate::json_size::estimate_size;
+use crate::namespace_defaults::{NAMESPACE_KIND, find_invalid_default};
 use crate::parser::{Job, NoQuestion, Worker};
 use crate::settings::{self, DEFAULTS_CONFIG_MAP, FLAGS_CONFIG_MAP, TEKTON_NAMESPACE};
 use crate::{Handle, policies};
@@ -219,7 +220,8 @@ fn check_size(object: &Value) -> Result<usize, Refusal> {
     Some(estimate_size(object)).filter(|size| *size <= MAX_OBJECT_BYTES).ok_or(Refusal::TooLarge)
 }
 
-/// Validates Tekton's settings and VerificationPolicies as its admission webhooks do.
+/// Validates Tekton's settings and VerificationPolicies as its admission webhooks do, and the
+/// defaults of a namespace.
 #[expect(clippy::disallowed_methods, reason = "this runs in a parser")]
 fn check_settings(at: &ObjectPath, object: &Value) -> Result<(), Status> {
     let name = object["metadata"]["name"].as_str().unwrap_or_default();
@@ -228,6 +230,9 @@ fn check_settings(at: &ObjectPath, object: &Value) -> Result<(), Status> {
         ("ConfigMap", TEKTON_NAMESPACE, DEFAULTS_CONFIG_MAP | FLAGS_CONFIG_MAP) => {
             let flags = settings::to_flags(&settings::parse_settings(object));
             ("config", flags.map(drop).map_err(|error| error.to_string()))
+        }
+        (NAMESPACE_KIND, ..) => {
+            return find_invalid_default(object).map(Status::bad_request).map_or(Ok(()), Err);
         }
         _ => return Ok(()),
     };

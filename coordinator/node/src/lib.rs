@@ -40,6 +40,7 @@ mod log_export;
 mod log_recovery;
 mod machine_metrics;
 mod membership;
+mod namespace_defaults;
 mod namespace_slots;
 mod node;
 pub mod object_keys;

@@ -133,6 +133,7 @@ impl Handle {
                 context.generation.is_some() || self.can_use_warm_caches(&member).await?;
             prepared.submission.context = Some(context);
         }
+        self.add_namespace_defaults(&mut prepared.submission).await?;
         origin.correct_labels(&mut prepared.submission.run.metadata_mut().labels);
         let (is_pull_request, pool) = (origin.is_proposal(), origin.pool());
         self.shared.start_pauses.wait(&pool, deadline).await;

@@ -13,6 +13,7 @@ mod formats;
 mod guards;
 mod listeners;
 mod local;
+mod namespace_defaults;
 mod repositories;
 mod results;
 mod retention;

@@ -27,6 +27,7 @@ use super::origins::trusted_origin;
 use super::repositories::secrets::{
     check_no_placeholders, is_of_repository, restore_secret_access,
 };
+use crate::namespace_defaults::waits_for_pipeline;
 use crate::namespace_slots::run_in_slot;
 use crate::{StoredObjectReader, blocking, cpu_budget};
 
@@ -224,6 +225,9 @@ impl Handle {
                 complete.submission.run.metadata_mut().clone_from(held.submission.run.metadata());
                 complete.submission.origin.clone_from(&held.submission.origin);
                 complete.submission.context.clone_from(&held.submission.context);
+                if waits_for_pipeline(&held.submission) {
+                    self.add_namespace_defaults(&mut complete.submission).await?;
+                }
                 complete.materials.origin.clone_from(&held.materials.origin);
                 complete.materials.limited.clone_from(&held.materials.limited);
                 restore_secret_access(&mut complete.materials, &held.materials);

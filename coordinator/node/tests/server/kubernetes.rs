@@ -634,3 +634,15 @@ async fn deleting_a_namespace_frees_the_room_of_its_objects() {
     assert_eq!(server.post(maps, &map("b", &value)).await.status, 201);
     server.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_an_operator_can_set_the_defaults_of_a_namespace() {
+    let secured = Secured::start(Limits::default()).await;
+    let metadata = json!({"name": "web", "annotations": {"tenon.dev/separate-workspaces": "true"}});
+    let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": metadata});
+    for (grant, expected) in [("submitter", 403), ("operator:web", 403), ("operator", 201)] {
+        let user = secured.add_user(grant).await;
+        let (status, body) = secured.send(&user, "POST", "/api/v1/namespaces", &namespace).await;
+        assert_eq!(status, expected, "{grant}: {body}");
+    }
+}
