@@ -9,6 +9,7 @@ use tenon_fault::{Fault, codes};
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
+use super::presence::PresentObjects;
 use crate::chunks::to_fault;
 use crate::{Handle, blocking, with_permit};
 
@@ -91,9 +92,15 @@ impl Handle {
         result
     }
 
-    /// Returns whether a snapshot is complete, with the check of [`Handle::check_snapshots`].
+    /// Returns whether a snapshot is complete, with the check of [`Handle::check_snapshots`]. Also
+    /// considers the known damage of its packs.
     pub(crate) async fn can_restore(&self, snapshot: &str) -> tenon_fault::Result<bool> {
         let Ok(id) = snapshot.parse() else { return Ok(false) };
+        if self.find_pack_list(id).await?.is_some()
+            && self.find_intact_pack_list(id).await?.is_none()
+        {
+            return Ok(!self.is_snapshot_lost(id, &mut PresentObjects::default()).await?);
+        }
         let checks_content = self.require_member()?.blobs.shared().is_none();
         match self.read_manifest(move |store| check_complete(id, store, checks_content)).await {
             Err(fault) if fault.code() == codes::NOT_FOUND_SNAPSHOT => Ok(false),

@@ -201,7 +201,7 @@ impl Handle {
                 // Each member verifies its own disk, but one reader is enough for an object store.
                 Suspect::Reported(_) if !is_leader && self.has_object_store() => {}
                 Suspect::Snapshot(id) | Suspect::Reported(id) => {
-                    unreadable.extend(id.parse::<SnapshotId>())
+                    unreadable.extend(id.parse::<SnapshotId>());
                 }
                 Suspect::Chunk(id) => chunks.extend(id.parse::<ChunkId>()),
                 Suspect::Lost(id) => _ = snapshots.insert(id),
