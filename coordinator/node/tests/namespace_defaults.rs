@@ -5,6 +5,7 @@ use axum::routing::get;
 use serde_json::{Value, json};
 use tenon_node::references::ReferenceSettings;
 use tokio::net::TcpListener;
+use tokio::task::JoinSet;
 
 use crate::repositories::with_key;
 use crate::support::agent::{TestAgent, hello};
@@ -21,18 +22,24 @@ async fn set_default(node: &TestNode, value: &str) -> Response {
     http::ask(&node.url, "PATCH", "/api/v1/namespaces/default", headers, &patch).await
 }
 
+/// Starts an agent that executes all tasks until the result is dropped.
+async fn start_agent(node: &TestNode) -> JoinSet<()> {
+    let agent = TestAgent::dial(&node.url, hello("a1", "LIFE1")).await.unwrap();
+    JoinSet::from_iter([agent.work()])
+}
+
 fn pipeline_spec() -> Value {
     let steps = json!([{"name": "say", "image": "x", "script": "true"}]);
     json!({"tasks": [{"name": "build", "taskSpec": {"steps": steps}}]})
 }
 
-fn object(kind: &str, name: &str, mut metadata: Value, spec: Value) -> Value {
+fn object(kind: &str, name: &str, mut metadata: Value, spec: &Value) -> Value {
     metadata["name"] = name.into();
     json!({"apiVersion": "tekton.dev/v1", "kind": kind, "metadata": metadata, "spec": spec})
 }
 
 fn pipeline_run(name: &str, metadata: Value) -> String {
-    object("PipelineRun", name, metadata, json!({"pipelineSpec": pipeline_spec()})).to_string()
+    object("PipelineRun", name, metadata, &json!({"pipelineSpec": pipeline_spec()})).to_string()
 }
 
 async fn submit(node: &TestNode, namespace: &str, manifest: String) -> Value {
@@ -64,7 +71,7 @@ async fn annotation_of(node: &TestNode, run: &Value) -> String {
 async fn new_runs_get_the_default_and_reruns_keep_what_they_had() {
     let mut nodes = cluster_with(1, with_key).await;
     let node = &nodes[0];
-    tokio::spawn(TestAgent::dial(&node.url, hello("a1", "LIFE1")).await.unwrap().work());
+    let _agent = start_agent(node).await;
     let before = submit(node, "default", pipeline_run("before", json!({}))).await;
     let refusal = set_default(node, "yes").await;
     assert_eq!(refusal.status, 400);
@@ -101,9 +108,9 @@ async fn a_run_or_its_pipeline_overrides_the_default() {
     ] {
         let run = submit(node, "default", pipeline_run(name, metadata.clone())).await;
         assert_eq!(annotation_of(node, &run).await == "true", is_added, "{name} on the run");
-        let pipeline = object("Pipeline", name, metadata, pipeline_spec());
+        let pipeline = object("Pipeline", name, metadata, &pipeline_spec());
         let spec = json!({"pipelineRef": {"name": name}});
-        let run = object("PipelineRun", &format!("of-{name}"), json!({}), spec);
+        let run = object("PipelineRun", &format!("of-{name}"), json!({}), &spec);
         let run = submit(node, "default", format!("{pipeline}\n---\n{run}")).await;
         assert_eq!(annotation_of(node, &run).await == "true", is_added, "{name} on the Pipeline");
     }
@@ -115,7 +122,7 @@ async fn a_run_or_its_pipeline_overrides_the_default() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_remote_pipeline_overrides_the_default() {
     let serve = |metadata: Value| {
-        let pipeline = object("Pipeline", "remote", metadata, pipeline_spec()).to_string();
+        let pipeline = object("Pipeline", "remote", metadata, &pipeline_spec()).to_string();
         get(async move || pipeline)
     };
     let routes = Router::new()
@@ -123,18 +130,19 @@ async fn a_remote_pipeline_overrides_the_default() {
         .route("/shared", serve(json!({"annotations": {SEPARATE: "false"}})));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
-    tokio::spawn(async move { axum::serve(listener, routes).await });
+    let mut server = JoinSet::new();
+    server.spawn(async move { axum::serve(listener, routes).await });
     let mut nodes = cluster_with(1, with_key).await;
     let node = &nodes[0];
     let inside = vec![address.parse().unwrap()];
     node.handle().set_reference_settings(ReferenceSettings { inside, ..Default::default() });
-    tokio::spawn(TestAgent::dial(&node.url, hello("a1", "LIFE1")).await.unwrap().work());
+    let _agent = start_agent(node).await;
     assert_eq!(set_default(node, "true").await.status, 200);
 
     for (name, expected) in [("plain", "true"), ("shared", "false")] {
         let params = json!([{"name": "url", "value": format!("http://{address}/{name}")}]);
         let spec = json!({"pipelineRef": {"resolver": "http", "params": params}});
-        let run = object("PipelineRun", name, json!({}), spec).to_string();
+        let run = object("PipelineRun", name, json!({}), &spec).to_string();
         // A rerun shows the submission that was stored after the Pipeline was fetched.
         let again = rerun(node, &submit(node, "default", run).await).await;
         assert_eq!(annotation_of(node, &again).await, expected, "{name}");
