@@ -216,3 +216,31 @@ fn commands_can_be_serialized() {
         assert_eq!(read, command);
     }
 }
+
+#[test]
+fn a_task_can_bind_several_claims_unless_coschedule_is_workspaces() {
+    use tenon_tekton::flags::Coschedule;
+    let run_with = |coschedule| {
+        let mut submission = task_run(json!({
+            "workspaces": [
+                {"name": "a", "volumeClaimTemplate": {"spec": {}}},
+                {"name": "b", "persistentVolumeClaim": {"claimName": "b"}},
+            ],
+            "taskSpec": {
+                "workspaces": [{"name": "a"}, {"name": "b"}],
+                "steps": [{"name": "s", "image": "busybox", "script": "echo"}],
+            },
+        }));
+        submission.context.get_or_insert_default().generation = Some(17);
+        submission.flags.coschedule = coschedule;
+        Sim::with_export(submission).finish()
+    };
+    assert_eq!(
+        run_with(Coschedule::Workspaces).message,
+        "[User error] more than one PersistentVolumeClaim is bound; to allow this, set the feature flag coschedule to disabled"
+    );
+    for value in ["pipelineruns", "isolate-pipelinerun", "disabled"] {
+        let outcome = run_with(Coschedule::parse(value).unwrap());
+        assert_eq!(outcome.reason, "Succeeded", "{value}: {}", outcome.message);
+    }
+}

@@ -47,6 +47,34 @@ impl ResultsFrom {
     }
 }
 
+/// The setting `coschedule`. In Tekton, it selects the tasks that share a node. In Tenon, it only
+/// determines whether a task can bind several PersistentVolumeClaims.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Coschedule {
+    /// A task can bind only one claim. This is Tekton's default.
+    #[default]
+    Workspaces,
+    /// Tekton runs all tasks of a PipelineRun on one node.
+    Pipelineruns,
+    /// Like `Pipelineruns`, but Tekton also keeps other PipelineRuns away from the node.
+    IsolatePipelinerun,
+    /// Tekton runs each task on any node.
+    Disabled,
+}
+
+impl Coschedule {
+    /// Parses the value in the ConfigMap `feature-flags`, in which case does not matter.
+    pub fn parse(text: &str) -> Option<Coschedule> {
+        serde_json::from_value(text.trim().to_lowercase().into()).ok()
+    }
+
+    /// Returns whether a task can bind at most one PersistentVolumeClaim, as it does by default.
+    pub fn allows_only_one_claim(&self) -> bool {
+        *self == Coschedule::Workspaces
+    }
+}
+
 /// Tekton's feature flags and settings, which determine what documents can contain and how they
 /// run. The keys are the same as in Tekton.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -69,6 +97,9 @@ pub struct FeatureFlags {
     /// True if steps get no Git and registry credentials from their ServiceAccount.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub disable_creds_init: bool,
+    /// Whether a task can bind several PersistentVolumeClaims.
+    #[serde(skip_serializing_if = "Coschedule::allows_only_one_claim")]
+    pub coschedule: Coschedule,
     /// The timeout in minutes for runs that do not set one.
     pub default_timeout_minutes: u32,
     /// The maximum number of combinations that a matrix can have.
@@ -95,6 +126,7 @@ impl Default for FeatureFlags {
             enable_concise_resolver_syntax: false,
             disable_inline_spec: String::new(),
             disable_creds_init: false,
+            coschedule: Coschedule::default(),
             default_timeout_minutes: 60,
             default_max_matrix_combinations_count: 256,
             max_result_size: 4096,

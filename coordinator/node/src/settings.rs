@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use tenon_engine::Submission;
 use tenon_fault::{Fault, Result};
 use tenon_intake::{RequestOrigin, flags};
 use tenon_proto::control::v1::Error;
+use tenon_replica::command::CLAIM_COPIES;
 use tenon_replica::replica::ObjectKey;
-use tenon_tekton::flags::{FeatureFlags, parse_bool};
+use tenon_tekton::flags::{Coschedule, FeatureFlags, parse_bool};
 use tenon_tekton::ignored;
 
 use crate::Handle;
@@ -80,13 +82,22 @@ impl Handle {
         crate::blocking(move || handle.parse_flags(stored_settings(&handle)?)).await
     }
 
-    /// Sets the flag `disable-creds-init` of a run if it is stored. Unlike the other feature flags,
-    /// it applies to all runs, because it withholds credentials.
-    pub(crate) async fn enforce_stored_flags(&self, flags: &mut FeatureFlags) -> Result<()> {
+    /// Sets the stored flags that apply to all runs: `disable-creds-init`, because it withholds
+    /// credentials, and `coschedule`, because the runs of repositories cannot set it.
+    pub(crate) async fn enforce_stored_flags(&self, submission: &mut Submission) -> Result<()> {
+        let knows_coschedule = submission.generation() >= Some(CLAIM_COPIES);
+        let flags = &mut submission.flags;
         let handle = self.clone();
         let settings = crate::blocking(move || stored_settings(&handle)).await?;
         let stored = settings.get("disable-creds-init").and_then(|text| parse_bool(text.trim()));
         flags.disable_creds_init |= stored == Some(true);
+        if !knows_coschedule {
+            // Older coordinators cannot read this flag.
+            flags.coschedule = Coschedule::default();
+        } else if flags.coschedule.allows_only_one_claim() {
+            let stored = settings.get("coschedule").and_then(|text| Coschedule::parse(text));
+            flags.coschedule = stored.unwrap_or_default();
+        }
         Ok(())
     }
 

@@ -15,7 +15,7 @@ impl Handle {
         submission: &mut Submission,
         deadline: Instant,
     ) -> Result<()> {
-        self.enforce_stored_flags(&mut submission.flags).await?;
+        self.enforce_stored_flags(submission).await?;
         let Submission { resolved, tasks, pipelines, .. } = &*submission;
         let is_fetched = |key: &String| tasks.contains_key(key) || pipelines.contains_key(key);
         if !resolved.keys().any(is_fetched) {

@@ -1,7 +1,7 @@
 //! Tekton's feature flags and default values, with the names that Tekton uses.
 
 use serde_json::Value;
-use tenon_tekton::flags::{FeatureFlags, ResultsFrom, parse_bool};
+use tenon_tekton::flags::{Coschedule, FeatureFlags, ResultsFrom, parse_bool};
 use tenon_tekton::k8s::use_stored_spelling;
 use tenon_tekton::load::{Bundle, Diagnostic, Severity, nearest, parse_embedded_tree};
 use tenon_tekton::settings::Defaults;
@@ -18,8 +18,12 @@ const MAX_TEXT_BYTES: usize = 1 << 10;
 /// The Tekton feature flag that compresses termination messages, so that more results fit in them.
 const COMPRESSION_FLAG: &str = "enable-termination-message-compression";
 /// The settings whose values Tekton converts to lower case.
-const CASE_INSENSITIVE: [&str; 3] =
-    ["enable-api-fields", "results-from", "trusted-resources-verification-no-match-policy"];
+const CASE_INSENSITIVE: [&str; 4] = [
+    "coschedule",
+    "enable-api-fields",
+    "results-from",
+    "trusted-resources-verification-no-match-policy",
+];
 
 /// Returns Tekton's default settings with some changes. `changes` contains the names of the changed
 /// flags and their new values.
@@ -32,6 +36,7 @@ pub fn parse<'a>(
     };
     let mut flags = to_value(serde_json::to_value(FeatureFlags::default()));
     flags["results-from"] = to_value(serde_json::to_value(ResultsFrom::default()));
+    flags["coschedule"] = to_value(serde_json::to_value(Coschedule::default()));
     flags["disable-creds-init"] = false.into();
     let mut defaults = to_value(serde_json::to_value(Defaults::default()));
     let flag_error = |problem: String| {
@@ -51,7 +56,7 @@ pub fn parse<'a>(
             compresses = to_bool()?;
             continue;
         }
-        if ignored::is_ignored_setting(name) {
+        if ignored::is_ignored_setting(name) || (name == "coschedule" && text.is_empty()) {
             continue;
         }
         let names: Vec<String> = [&flags, &defaults]
@@ -176,7 +181,8 @@ mod tests {
         let template = parsed("default-pod-template", "nodeSelector:\n  disk: ssd\n").unwrap();
         let template = template.defaults.default_pod_template.unwrap();
         assert_eq!(template.node_selector["disk"], "ssd");
-        assert_eq!(parsed("coschedule", "disabled").unwrap(), FeatureFlags::default());
+        assert_eq!(parsed("coschedule", "Disabled").unwrap().coschedule, Coschedule::Disabled);
+        assert_eq!(parsed("keep-pod-on-cancel", "true").unwrap(), FeatureFlags::default());
         assert_eq!(parsed(COMPRESSION_FLAG, "false").unwrap(), FeatureFlags::default());
         assert_eq!(
             parsed(COMPRESSION_FLAG, "true").unwrap().max_result_size,
@@ -190,6 +196,7 @@ mod tests {
             ("no-such", "1"),
             ("enable-param-enum", "maybe"),
             ("enable-api-fields", "gamma"),
+            ("coschedule", "never"),
             ("max-result-size", "1572864"),
             (COMPRESSION_FLAG, "zlib"),
             ("default-pod-template", "[1]"),

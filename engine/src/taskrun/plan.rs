@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use tenon_tekton::budget::{Budget, LIMIT_EXCEEDED};
 use tenon_tekton::pipelinerun::ResolvedTask;
-use tenon_tekton::pod::{Plan, PlanInput, plan};
+use tenon_tekton::pod::{Plan, PlanInput, SEVERAL_CLAIMS, SEVERAL_CLAIMS_HINT, plan};
 use tenon_tekton::rejection::Rejection;
 use tenon_tekton::v1::{Param, StepAction, StepActionSpec, TaskRun, TaskSpec};
 
@@ -19,7 +19,8 @@ const MAX_NAME_BYTES: usize = 253;
 /// Creates the Pod specification for the next attempt of a TaskRun.
 pub(super) fn plan_pod(task_run: &TaskRunState, ctx: &Context<'_>) -> Result<Plan, Rejection> {
     let retry_count = task_run.retries_status.len();
-    let plan = plan_of(&task_run.object, &task_run.resolved, retry_count, ctx.materials)?;
+    let plan = plan_of(&task_run.object, &task_run.resolved, retry_count, ctx.materials)
+        .map_err(|rejection| add_hint(rejection, ctx))?;
     let sidecars = plan.pod.sidecars.iter().map(|sidecar| ("sidecar", &sidecar.name));
     let claims =
         plan.pod.volumes.iter().filter_map(|volume| volume.persistent_volume_claim.as_ref());
@@ -46,7 +47,15 @@ pub(super) fn check_pod(task_run: &TaskRunState, ctx: &Context<'_>) -> Result<()
         // The copy had room for these operations.
         let _ = ctx.materials.budget.charge_operations(spent);
     }
-    checked.map(drop)
+    checked.map(drop).map_err(|rejection| add_hint(rejection, ctx))
+}
+
+/// Appends to Tekton's message how to allow several claims. Older runs cannot have that flag.
+fn add_hint(mut rejection: Rejection, ctx: &Context<'_>) -> Rejection {
+    if rejection.message.ends_with(SEVERAL_CLAIMS) && ctx.header.has_rules_of_generation_17() {
+        rejection.message = format!("{}; {SEVERAL_CLAIMS_HINT}", rejection.message);
+    }
+    rejection
 }
 
 /// Creates the Pod specification for an attempt of a TaskRun. `retry_count` is the number of

@@ -3,7 +3,7 @@
 use std::sync::LazyLock;
 
 use super::{Findings, fields, has_no_effect, show_key};
-use crate::flags::{FeatureFlags, parse_bool};
+use crate::flags::{Coschedule, FeatureFlags, parse_bool};
 use crate::load::{nearest, parse_values};
 use crate::settings::Defaults;
 
@@ -15,9 +15,8 @@ const NO_WAITING: &str = "a task fails as soon as its container cannot be create
 
 /// The settings of Tekton that have no effect. Each has the values that Tekton's releases use by
 /// default, which need no warning, and the advice for other values.
-const IGNORED_SETTINGS: [(&str, &[&str], &str); 23] = [
+const IGNORED_SETTINGS: [(&str, &[&str], &str); 22] = [
     ("await-sidecar-readiness", &["true"], "steps always wait for their sidecars"),
-    ("coschedule", &["workspaces"], "tasks can run on any agent, and their workspaces follow them"),
     ("default-affinity-assistant-pod-template", &[], "there is no Affinity Assistant"),
     ("default-cloud-events-sink", &[], USE_SINK),
     ("default-create-container-error-timeout", &["0", "0s"], NO_WAITING),
@@ -55,7 +54,12 @@ static EFFECTIVE_SETTINGS: LazyLock<Vec<String>> = LazyLock::new(|| {
         [serde_json::json!(FeatureFlags::default()), serde_json::json!(Defaults::default())];
     let keys = objects.iter().filter_map(serde_json::Value::as_object).flat_map(|all| all.keys());
     // The encoded defaults do not contain these.
-    let others = ["disable-creds-init", "enable-termination-message-compression", "results-from"];
+    let others = [
+        "coschedule",
+        "disable-creds-init",
+        "enable-termination-message-compression",
+        "results-from",
+    ];
     keys.cloned().chain(others.map(str::to_owned)).collect()
 });
 
@@ -85,6 +89,10 @@ pub fn setting_warning(name: &str, value: &str) -> Option<String> {
         };
         let is_default = value.is_empty() || defaults.iter().any(is_value);
         return (!is_default).then(|| has_no_effect(&subject, advice));
+    }
+    if name == "coschedule" && Coschedule::parse(value) == Some(Coschedule::IsolatePipelinerun) {
+        let advice = "runs share their agents; reserve an agent with a taint";
+        return Some(has_no_effect("the isolation of the setting coschedule", advice));
     }
     if !is_setting(name) {
         let advice = match nearest(name, EFFECTIVE_SETTINGS.iter().map(String::as_str)) {

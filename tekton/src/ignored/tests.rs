@@ -28,7 +28,7 @@ fn task_run(version: &str, spec: &Value) -> Value {
 #[test]
 fn only_settings_that_would_change_something_get_a_warning() {
     let unchanged = json!({
-        "_example": "a text", "coschedule": "workspaces", "set-security-context": "False",
+        "_example": "a text", "coschedule": "disabled", "set-security-context": "False",
         "default-cloud-events-sink": "", "disable-creds-init": "true", "enable-param-enum": "true",
     });
     assert!(ignored(&config_map("tekton-pipelines", "feature-flags", &unchanged)).is_empty());
@@ -41,7 +41,7 @@ fn only_settings_that_would_change_something_get_a_warning() {
     assert_eq!(
         ignored(&config_map("tekton-pipelines", "feature-flags", &changed)),
         [
-            "the setting coschedule",
+            "the isolation of the setting coschedule",
             "in the setting default-pod-template, priorityClassName",
             "the setting disable-affinity-assistant"
         ]

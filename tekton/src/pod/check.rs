@@ -11,6 +11,11 @@ use crate::rejection::Rejection;
 use crate::snapshots;
 use crate::v1::{StepTemplate, TaskRun, TaskSpec, WorkspaceBinding, WorkspaceDeclaration};
 
+/// Tekton's message for a TaskRun with several claims, if `coschedule` is `workspaces`.
+pub const SEVERAL_CLAIMS: &str = "more than one PersistentVolumeClaim is bound";
+/// Tenon's advice for [`SEVERAL_CLAIMS`].
+pub const SEVERAL_CLAIMS_HINT: &str = "to allow this, set the feature flag coschedule to disabled";
+
 fn failed(message: impl std::fmt::Display) -> Rejection {
     Rejection::user("TaskRunValidationFailed", message)
 }
@@ -29,7 +34,9 @@ pub(super) fn check(input: &PlanInput<'_>, spec: &TaskSpec) -> Result<(), Reject
     }
     check::array_indexes(&spec.params, &run.params, texts(spec)).map_err(failed)?;
     check_bindings(input.task_run, &spec.workspaces)?;
-    check_one_claim(&run.workspaces)?;
+    if input.flags.coschedule.allows_only_one_claim() && count_claims(&run.workspaces) > 1 {
+        return Err(failed(SEVERAL_CLAIMS));
+    }
     check_overrides(input.task_run, spec)
 }
 
@@ -83,7 +90,8 @@ fn check_bindings(task_run: &TaskRun, declared: &[WorkspaceDeclaration]) -> Resu
     Ok(())
 }
 
-fn check_one_claim(bindings: &[WorkspaceBinding]) -> Result<(), Rejection> {
+/// Returns the number of different claims in these bindings. Uploaded directories do not count.
+pub fn count_claims<'a>(bindings: impl IntoIterator<Item = &'a WorkspaceBinding>) -> usize {
     let mut claims = BTreeSet::new();
     for binding in bindings {
         if let Some(claim) = &binding.persistent_volume_claim {
@@ -95,10 +103,7 @@ fn check_one_claim(bindings: &[WorkspaceBinding]) -> Result<(), Rejection> {
         }
     }
     claims.retain(|name| !snapshots::is_directory_claim(name));
-    if claims.len() > 1 {
-        return Err(failed("more than one PersistentVolumeClaim is bound"));
-    }
-    Ok(())
+    claims.len()
 }
 
 fn check_overrides(task_run: &TaskRun, spec: &TaskSpec) -> Result<(), Rejection> {

@@ -39,6 +39,7 @@ use crate::k8s::{HostAlias, LocalObjectReference, PodSecurityContext, Volume};
 use crate::v1::{Sidecar, Step, TaskBreakpoints};
 
 pub use access::{ClaimAccess, PRIVATE_PATHS};
+pub use check::{SEVERAL_CLAIMS, SEVERAL_CLAIMS_HINT, count_claims};
 pub use demands::{
     DIRECTORY_CLAIM, DIRECTORY_DRIVER, HostPermission, PermissionRequest, capability, path_demands,
 };

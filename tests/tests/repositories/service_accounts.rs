@@ -129,3 +129,23 @@ fn a_stored_disable_creds_init_withholds_git_credentials_from_all_runs() {
     assert_eq!(stored["data"]["disable-creds-init"], "true", "{stored}");
     world.fleet.run(files, &[]).expect(5);
 }
+
+#[test]
+fn a_stored_coschedule_lets_the_tasks_of_all_runs_bind_several_claims() {
+    let world = World::start();
+    let run = r#"
+{apiVersion: tekton.dev/v1, kind: TaskRun, metadata: {generateName: two-}, spec: {
+ workspaces: [{name: a, volumeClaimTemplate: {spec: {}}}, {name: b, volumeClaimTemplate: {spec: {}}}],
+ taskSpec: {workspaces: [{name: a}, {name: b}],
+  steps: [{image: busybox, script: "touch $(workspaces.a.path)/a $(workspaces.b.path)/b"}]}}}
+"#;
+    world.fleet.run(run, &[]).expect(4);
+    world.fleet.run(run, &["--feature-flag", "coschedule=disabled"]).expect(0);
+
+    let flags = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "feature-flags"},
+        "data": {"coschedule": "pipelineruns"}});
+    let path = "/api/v1/namespaces/tekton-pipelines/configmaps/feature-flags";
+    let headers = "Content-Type: application/merge-patch+json\r\n";
+    world.client.ask("PATCH", path, headers, &flags.to_string());
+    world.fleet.run(run, &[]).expect(0);
+}

@@ -5,8 +5,12 @@ use tenon_engine::{Command, Engine, Time};
 use tenon_intake::{
     Error, FetchedReferencesByKey, RequestOrigin, RunRequest, RunSeed, StoredObjects, prepare_with,
 };
+use tenon_tekton::Object;
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::load::{Severity, Source};
+use tenon_tekton::pipelinerun::is_custom_task;
+use tenon_tekton::pod::{SEVERAL_CLAIMS_HINT, count_claims};
+use tenon_tekton::v1::{PipelineRun, PipelineTask, WorkspaceBinding};
 
 use super::category::Category;
 use super::objects::{Installation, text};
@@ -18,7 +22,7 @@ const MISSING_REASONS: [&str; 3] =
 
 pub enum Start {
     Accepted,
-    /// The run fails before its first task, with this message.
+    /// The run or one of its tasks is refused, with this message.
     Rejected(String),
     /// The files are not enough to decide, for this reason.
     Unknown(String),
@@ -66,6 +70,14 @@ impl<'a> StartCheck<'a> {
         }
         let (mut engine, id) = (Engine::new(), submission.run_id);
         engine.apply(Command::Submit { time, submission: Box::new(submission) });
+        if self.flags.coschedule.allows_only_one_claim()
+            && let Some(Object::PipelineRun(run)) = engine.objects(id).first()
+            && let Some(task) = find_task_with_several_claims(run)
+        {
+            return Start::Rejected(format!(
+                "task {task:?} binds several PersistentVolumeClaims; {SEVERAL_CLAIMS_HINT}"
+            ));
+        }
         match engine.outcome(id).filter(|outcome| outcome.rejected) {
             None => Start::Accepted,
             Some(outcome) if MISSING_REASONS.contains(&outcome.reason.as_str()) => {
@@ -74,6 +86,24 @@ impl<'a> StartCheck<'a> {
             Some(outcome) => Start::Rejected(format!("{}: {}", outcome.reason, outcome.message)),
         }
     }
+}
+
+/// Returns the first task that binds several claims. The engine only notices this when the task
+/// starts.
+fn find_task_with_several_claims(run: &PipelineRun) -> Option<&str> {
+    let spec = run.status.as_ref()?.pipeline_spec.as_ref()?;
+    let has_several_claims = |task: &&PipelineTask| {
+        let is_used = |binding: &&WorkspaceBinding| {
+            task.workspaces.iter().any(|used| match used.workspace.as_str() {
+                "" => used.name == binding.name,
+                workspace => workspace == binding.name,
+            })
+        };
+        let is_task =
+            !is_custom_task(task) && (task.task_ref.is_some() || task.task_spec.is_some());
+        is_task && count_claims(run.spec.workspaces.iter().filter(is_used)) > 1
+    };
+    spec.tasks.iter().chain(&spec.finally).find(has_several_claims).map(|task| task.name.as_str())
 }
 
 pub(super) fn to_source(object: &Value) -> Source {

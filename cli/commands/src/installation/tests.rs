@@ -558,3 +558,33 @@ fn a_claim_without_a_name_is_not_applied() {
     let files = [("claim.yaml", claim), ("rbac.yaml", ROLE_BINDING), ("task.yaml", TASK)];
     assert_eq!(json!(report_for_files(&files))["filesToApply"], json!(["task.yaml"]));
 }
+
+#[test]
+fn a_later_task_with_several_claims_is_named_unless_coschedule_allows_them() {
+    let both = json!([{"name": "source"}, {"name": "downloads"}]);
+    let run = json!({
+        "apiVersion": "tekton.dev/v1", "kind": "PipelineRun", "metadata": {"generateName": "ci-"},
+        "spec": {
+            "workspaces": [
+                {"name": "source", "volumeClaimTemplate": {"spec": {}}},
+                {"name": "downloads", "persistentVolumeClaim": {"claimName": "downloads"}},
+            ],
+            "pipelineSpec": {"workspaces": both, "tasks": [
+                {"name": "fetch", "taskRef": {"name": "build"}},
+                {"name": "compile", "runAfter": ["fetch"], "workspaces": both, "taskSpec": {
+                    "workspaces": both, "steps": [{"image": "alpine", "script": "make"}],
+                }},
+            ]},
+        },
+    });
+    let template = triggers("TriggerTemplate", "ci", &json!({"resourcetemplates": [run]}));
+    let report = json_for(&[TASK, &template]);
+    let details = finding(&report, "template-runs")["details"].to_string();
+    assert!(details.contains("compile") && details.contains("coschedule"), "{report}");
+
+    let coschedule = tenon_tekton::flags::Coschedule::Disabled;
+    let flags = FeatureFlags { coschedule, ..FeatureFlags::default() };
+    let sources = [Source { name: "task.yaml".to_owned(), text: TASK.into() }];
+    let start = StartCheck::new(&sources, &flags).check(&run, &[], Some("ci"));
+    assert!(matches!(start, super::Start::Accepted));
+}
