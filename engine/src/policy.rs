@@ -160,6 +160,15 @@ impl RunPolicy {
     }
 }
 
+impl Submission {
+    /// Returns whether each task works on its own copy of the claims from the run's templates.
+    pub fn has_separate_workspaces(&self) -> bool {
+        self.generation() >= Some(17)
+            && !self.delegated
+            && asks_for_separate_workspaces(self, None) == Ok(true)
+    }
+}
+
 /// Reads [`SEPARATE_WORKSPACES`] from a PipelineRun, or else from its Pipeline.
 fn asks_for_separate_workspaces(
     submission: &Submission,

@@ -10,8 +10,9 @@ use std::collections::BTreeMap;
 use tenon_common::ended_run::{EndedRun, task_runs};
 use tenon_common::rerun::StoredRunInput;
 use tenon_consensus::Role;
-use tenon_engine::RunId;
+use tenon_engine::rerun::StartFiles;
 use tenon_engine::task_cache::HIDDEN_SECRET_MARK;
+use tenon_engine::{Claim, RunId};
 use tenon_fault::{Fault, Result, codes};
 use tenon_intake::{PreparedRun, RunMaterials};
 use tenon_proto::agent::v1::{AttemptId, ShellFile, ShellOrder, TaskInvocation};
@@ -84,6 +85,8 @@ impl Handle {
                 .collect(),
             ..RunMaterials::default()
         };
+        let is_separate = record.homes.values().any(Claim::is_separate);
+        let files = is_separate.then(|| self.read_run_files(&submission, &record)).transpose()?;
         let original =
             StoredRunInput::new(&PreparedRun { submission, materials }, |_| String::new());
         let past = EndedRun::new(original, Some(&objects), "")?;
@@ -110,6 +113,7 @@ impl Handle {
             .into_keys()
             .map(|name| (name.to_owned(), format!("{}/{name}", pod.namespace)));
         let claims: Vec<(String, String)> = claims.collect();
+        let task_run_name = name.clone();
         let saved = self.query_blocking(move |it| {
             let shared = |key: &str| {
                 let mut claims = it.replica().engine().shared_claims();
@@ -117,6 +121,13 @@ impl Handle {
             };
             let claims = claims.into_iter().filter_map(|(name, key)| {
                 let claim = record.homes.get(&key).cloned().or_else(|| shared(&key))?;
+                // The final files of a separate claim contain changes that the task has never seen.
+                if let Some(files) = files.as_ref().filter(|_| claim.is_separate()) {
+                    return match files.history.files_at_start(&task_run_name, &name)? {
+                        StartFiles::Saved(snapshot) => Some((name, snapshot.to_owned())),
+                        StartFiles::Initial | StartFiles::Unknown => None,
+                    };
+                }
                 Some((name, claim.snapshot()?.to_owned()))
             });
             claims.collect()

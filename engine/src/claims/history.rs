@@ -293,6 +293,13 @@ impl History {
         History { layers: layers.collect(), ..History::new(self.initial()) }
     }
 
+    /// Returns the writers whose layers were not saved, or no longer exist.
+    pub fn writers_without_files(&self, exists: &dyn Fn(&str) -> bool) -> Vec<&Writer> {
+        let lost =
+            self.layers.iter().filter(|layer| !layer.snapshot.as_deref().is_some_and(exists));
+        lost.map(|layer| &layer.writer).collect()
+    }
+
     fn layers_of(&self, merge: usize) -> LayerSet {
         self.merges.get(merge).map(|merge| merge.layers.clone()).unwrap_or_default()
     }

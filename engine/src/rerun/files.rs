@@ -2,8 +2,10 @@
 //!
 //! Each claim starts as a copy of its last snapshot from before any repeated task began to use it.
 //! Parallel tasks share a directory, so a later snapshot can contain the changes of a failed task.
-//! A task or row is only kept if the selected snapshots contain its changes.
+//! A task or row is only kept if the selected snapshots contain its changes. With separate
+//! workspaces, the rerun instead starts with the layers of the kept tasks.
 
+mod layers;
 mod start;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,7 +14,7 @@ use tenon_tekton::Object;
 use tenon_tekton::v1::TaskRun;
 
 use super::{Rerun, task_runs_by_task};
-use crate::claims::Claim;
+use crate::claims::{Claim, History};
 use crate::task_cache::CacheStatus;
 use crate::{Event, Kind, RunId};
 use start::FirstUses;
@@ -35,6 +37,8 @@ pub struct FileHistory {
 
 struct ClaimUser {
     task: String,
+    /// The name of the task in events, which includes the names of its child PipelineRuns.
+    task_in_events: String,
     /// Whether the TaskRun may write, by the name of the claim.
     claims: BTreeMap<String, bool>,
 }
@@ -51,6 +55,8 @@ struct ClaimHistory {
     running: BTreeMap<String, usize>,
     versions: Vec<Version>,
     first_uses: FirstUses,
+    /// Set if each task had its own copy. The other fields then have no meaning, except `key`.
+    layers: Option<Box<History>>,
 }
 
 /// The files that an attempt has left in a claim.
@@ -76,11 +82,20 @@ impl FileHistory {
             let last_snapshot = claim.snapshot().map(str::to_owned);
             (
                 name.to_owned(),
-                ClaimHistory { key: key.clone(), last_snapshot, ..Default::default() },
+                ClaimHistory {
+                    key: key.clone(),
+                    last_snapshot,
+                    layers: claim.history.clone(),
+                    ..Default::default()
+                },
             )
         });
         let users = task_runs_by_task(objects).into_iter().map(|(task, task_run)| {
-            let user = ClaimUser { task: task.to_owned(), claims: find_claims(task_run) };
+            let user = ClaimUser {
+                task: task.to_owned(),
+                task_in_events: String::new(),
+                claims: find_claims(task_run),
+            };
             (task_run.metadata.name.clone(), user)
         });
         let inherited = earlier.iter().flat_map(|rerun| rerun.keep.keys().cloned()).collect();
@@ -94,6 +109,9 @@ impl FileHistory {
     pub fn add(&mut self, event: &Event) {
         let Some(task_run) = &event.task_run else { return };
         let Some(user) = self.users.get_mut(task_run) else { return };
+        if let Some(task) = event.task.as_ref().filter(|_| user.task_in_events.is_empty()) {
+            user.task_in_events.clone_from(task);
+        }
         for used in &event.workspaces {
             // If the TaskRun does not name the claim, assume that it has used it from the beginning.
             if let Some(claim) = self.claims.get_mut(&used.claim)
@@ -152,7 +170,12 @@ impl FileHistory {
     ) -> Rerun {
         let Some(mut claims) = rerun.claims.take() else { return rerun };
         let mut initial = std::mem::take(&mut claims.homes);
-        let keys: BTreeSet<&String> = self.claims.values().map(|claim| &claim.key).collect();
+        let keys: BTreeSet<&String> = self
+            .claims
+            .values()
+            .filter(|claim| claim.layers.is_none())
+            .map(|claim| &claim.key)
+            .collect();
         initial.retain(|key, _| keys.contains(key));
         // The reruns of older releases continued in the directories that the failed tasks had left.
         if initial.values().any(|claim| claim.private_copy().as_ref() != Some(claim)) {
@@ -162,6 +185,11 @@ impl FileHistory {
             let mut repeated = BTreeMap::new();
             claims.homes.clear();
             for claim in self.claims.values() {
+                if let Some(history) = &claim.layers {
+                    let kept = layers::select(history, &rerun, exists, &mut repeated);
+                    claims.homes.insert(claim.key.clone(), kept);
+                    continue;
+                }
                 let first = initial.get(&claim.key).and_then(Claim::snapshot);
                 if let Some(snapshot) = claim.select(&rerun, first, exists, &mut repeated) {
                     claims.homes.insert(claim.key.clone(), Claim::from_snapshot(snapshot));

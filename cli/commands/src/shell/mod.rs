@@ -106,6 +106,12 @@ fn open_for_ended_run(
     let stored_backend = request.backend(state_dir, run.id)?;
     let bound: Vec<_> =
         crate::protect::uncopied_directories(&request.original.submission).collect();
+    if request.original.submission.has_separate_workspaces() {
+        crate::terminal::wrapped_note(
+            "the separate workspaces of this run were deleted at its end, and are empty in this shell; \
+             `tenon run --on-failure shell` opens a shell with the files of a failed task",
+        );
+    }
     let past = EndedRun::new(request.original, stored.as_deref(), &shown);
     let past = past.map_err(|error| Failure::new(Exit::Internal, error))?;
     let selected = select_step(past.objects(), &tenon_common::shown::summary(run), args)?;

@@ -92,6 +92,16 @@ impl FileHistory {
     /// to the run.
     pub fn files_at_start(&self, task_run: &str, claim: &str) -> Option<StartFiles<'_>> {
         let claim = self.claims.get(claim)?;
+        if let Some(history) = &claim.layers {
+            let start =
+                self.users.get(task_run).and_then(|user| history.start_of(&user.task_in_events));
+            return Some(match start.and_then(|start| history.files(start)) {
+                Some(files) if files.conflicts.is_none() => {
+                    files.snapshot.as_deref().map_or(StartFiles::Initial, StartFiles::Saved)
+                }
+                _ => StartFiles::Unknown,
+            });
+        }
         Some(match claim.first_uses.by_task_run.get(task_run) {
             Some(first) => claim.files_at_start(first),
             // The binding of a standalone TaskRun can be a template instead of a claim.
@@ -111,7 +121,8 @@ impl FileHistory {
 
     /// Returns the name of a TaskRun that could write to a claim while `task_run` was using it.
     pub fn find_concurrent_writer(&self, task_run: &str, claim: &str) -> Option<&str> {
-        let all = &self.claims.get(claim)?.first_uses.by_task_run;
+        let all =
+            &self.claims.get(claim).filter(|claim| claim.layers.is_none())?.first_uses.by_task_run;
         let own = all.get(task_run)?;
         let starts_before_end = |a: &FirstUse, b: &FirstUse| b.end.is_none_or(|end| a.start < end);
         let mut writers = all.iter().filter(|(name, other)| other.writes && *name != task_run);
