@@ -71,7 +71,7 @@ impl Submission {
     }
 
     /// Returns the Pipeline that the run refers to, if the submission contains it.
-    pub(crate) fn referenced_pipeline(&self) -> Option<&Pipeline> {
+    pub fn referenced_pipeline(&self) -> Option<&Pipeline> {
         let RunObject::PipelineRun(run) = &self.run else { return None };
         let reference = run.spec.pipeline_ref.as_ref()?;
         if reference.resolver.is_empty() {

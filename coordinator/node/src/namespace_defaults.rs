@@ -3,10 +3,15 @@
 //! An operator sets a default with the same annotation or label on the Namespace object, which other
 //! roles cannot change. The annotation becomes a part of the submission, so a later change of the
 //! default affects neither the run nor its reruns.
+//!
+//! Without a default, imported jobs that pass files on get separate workspaces, because this cannot
+//! change their result.
 
 use serde_json::Value;
-use tenon_engine::{RunObject, Submission};
+use tenon_engine::{RunObject, SEPARATE_WORKSPACES, Submission};
 use tenon_fault::Result;
+use tenon_intake::only_exchanges_files;
+use tenon_replica::Coordinator;
 use tenon_replica::command::CLAIM_COPIES;
 use tenon_replica::history::namespace_of;
 use tenon_replica::replica::ObjectKey;
@@ -16,8 +21,6 @@ use crate::{Handle, blocking};
 
 /// The kind of the objects that contain the defaults.
 pub(crate) const NAMESPACE_KIND: &str = "Namespace";
-/// The annotation with which each task works on its own copy of the run's claims.
-const SEPARATE_WORKSPACES: &str = "tenon.dev/separate-workspaces";
 /// The annotation that decides when claims are saved. Separate copies need snapshots.
 const SNAPSHOTS: &str = "tenon.dev/workspace-snapshots";
 
@@ -30,14 +33,26 @@ impl Handle {
         }
         let key = ObjectKey::new(NAMESPACE_KIND, "", namespace_of(submission).as_str());
         let handle = self.clone();
-        let Some(namespace) = blocking(move || handle.stored_object(&key)).await? else {
-            return Ok(());
-        };
-        if find_values(&namespace.content).next() == Some("true") {
+        let namespace = blocking(move || handle.stored_object(&key)).await?;
+        let is_separate =
+            match namespace.iter().flat_map(|namespace| find_values(&namespace.content)).next() {
+                Some(value) => value == "true",
+                None => only_exchanges_files(submission) && self.can_all_agents_save_layers().await,
+            };
+        if is_separate {
             let annotations = &mut submission.run.metadata_mut().annotations;
             annotations.insert(SEPARATE_WORKSPACES.to_owned(), "true".to_owned());
         }
         Ok(())
+    }
+
+    async fn can_all_agents_save_layers(&self) -> bool {
+        let check = |coordinator: &Coordinator| {
+            let agents = coordinator.replica().meta().agents.values();
+            let mut agents = agents.filter(|agent| !agent.removed && agent.is_up()).peekable();
+            agents.peek().is_some() && agents.all(|agent| agent.offer.saves_layers)
+        };
+        self.query(check).await == Some(true)
     }
 }
 

@@ -20,6 +20,7 @@ mod default_approvers;
 mod documents;
 mod draft;
 mod error;
+mod file_exchange;
 pub mod flags;
 mod job_steps;
 mod limited_secrets;
@@ -55,6 +56,7 @@ pub use clean_copies::{clean_copies, own_clean_copies};
 pub use documents::{LoadedDocuments, check};
 pub use draft::RequestDraft;
 pub use error::{Error, Result};
+pub use file_exchange::only_exchanges_files;
 pub use limited_secrets::{LimitedSecret, SecretLimits};
 pub use materials::{PodMaterials, RunMaterials};
 pub use native::{

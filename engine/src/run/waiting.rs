@@ -24,7 +24,7 @@ use crate::growth::TextWait;
 use crate::plan::turn;
 use crate::policy::{GroupSettings, RunPolicy};
 use crate::taskrun::condition;
-use crate::{Time, TraceContext};
+use crate::{SEPARATE_WORKSPACES, Time, TraceContext};
 
 const PIPELINE_RUN: &str = "PipelineRunPending";
 const TASK_RUN: &str = "TaskRunPending";
@@ -300,7 +300,14 @@ impl Run {
     ) {
         let Some(held) = self.held.take() else { return };
         // Users have already seen the metadata of the waiting run, so it must not change.
-        complete.run.metadata_mut().clone_from(held.run.metadata());
+        let fetched = std::mem::replace(complete.run.metadata_mut(), held.run.metadata().clone());
+        // The exception is a default of the namespace, which only applies if the Pipeline has no value.
+        if let Some(value) = fetched.annotations.get(SEPARATE_WORKSPACES)
+            && self.header.has_rules_of_generation_17()
+        {
+            let annotations = &mut complete.run.metadata_mut().annotations;
+            annotations.entry(SEPARATE_WORKSPACES.to_owned()).or_insert_with(|| value.clone());
+        }
         complete.to_resolve = false;
         // Only released runs are resolved, but `complete` has the status that was submitted.
         if is_pending(&complete.run) {
