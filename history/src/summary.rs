@@ -143,6 +143,9 @@ pub struct Summary {
     /// `None` if an earlier release has started the run.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub agent_ms: Option<u64>,
+    /// The sum of [`Event::claim_wait_ms`].
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub claim_wait_ms: u64,
     /// The test report summaries, keyed by task name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tests: BTreeMap<String, TestSummary>,
@@ -199,6 +202,7 @@ impl Summary {
             tasks: TaskCounts::default(),
             usage: None,
             agent_ms: None,
+            claim_wait_ms: 0,
             tests: BTreeMap::new(),
             title: None,
             commit: CommitDetails::default(),
@@ -224,6 +228,8 @@ impl Summary {
             self.mark_untested(task);
         }
         self.add_agent_time(event);
+        let waited = event.claim_wait_ms.unwrap_or(0).unsigned_abs();
+        self.claim_wait_ms = self.claim_wait_ms.saturating_add(waited);
         match event.kind {
             Kind::RunQueued => self.status = RunStatus::Pending,
             Kind::RunStart => {

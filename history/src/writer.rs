@@ -139,6 +139,7 @@ pub(crate) fn summarize_events(dir: &Path, summary: Summary) -> Result<(Summary,
         tasks: crate::TaskCounts::default(),
         usage: None,
         agent_ms: None,
+        claim_wait_ms: 0,
         last_seq: 0,
         ..summary
     };

@@ -32,3 +32,16 @@ export function CriticalPath({ segments = [] }) {
     </ol>
   </details>`;
 }
+
+/** The shortest wait for the agent of a shared workspace that is worth a hint, in milliseconds. */
+const MIN_CLAIM_WAIT = 1000;
+
+/**
+ * Says how long tasks have waited for the agent of a shared workspace, and how to avoid this.
+ * @param {{ run: import('./api.js').Run }} props
+ */
+export function ClaimWait({ run }) {
+  const ms = run.claimWaitMs ?? 0;
+  if (ms < MIN_CLAIM_WAIT) return null;
+  return html`<div class="notice is-wait claim-wait"><p>Tasks have waited <b>${formatDuration(ms)}</b> for the one agent with their workspace, while other agents had room. With the annotation <code>tenon.dev/separate-workspaces: "true"</code>, each task gets its own copy on any agent.</p></div>`;
+}

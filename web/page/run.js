@@ -8,7 +8,7 @@ import { POLL_INTERVAL, buildQuery, get, getShared, isTabVisible, sleep, subscri
 import { RunArtifacts } from './artifacts.js';
 import { Duration, RelativeTime, RemainingTime } from './clocks.js';
 import { ActionButton, DenialReasons, ErrorNotice, Loading, useApi, useDenialReason } from './components.js';
-import { CriticalPath } from './criticalpath.js';
+import { ClaimWait, CriticalPath } from './criticalpath.js';
 import { RunSummary } from './excerpt.js';
 import { Workspaces } from './files.js';
 import { formatBytes, formatCount, formatValue, pluralize, sanitize, sanitizeLines, shortenWaitReason } from './format.js';
@@ -185,6 +185,7 @@ function RunLayout({ view, selection, isExplicit }) {
       ${isMember && html`<${RunActivity} view=${view} />`}
       <${RunSummary} view=${view} failedStep=${findFailedStep(view)} />
       <${FailedTests} run=${run} />
+      <${ClaimWait} run=${run} />
       ${isMember && html`<${ReproduceCommand} view=${view} />`}
     </div>
     ${isMember && html`<${RunActions} run=${run} isLive=${isLive} held=${view.held} />`}

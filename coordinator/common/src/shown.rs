@@ -68,6 +68,7 @@ pub fn summary_with_origin(
         pipeline_name: origin.pipeline_name(summary.pipeline_name()),
         needs_approval: false,
         agent_ms: summary.agent_ms,
+        claim_wait_ms: Some(summary.claim_wait_ms).filter(|millis| *millis > 0),
         author: if commit.author.is_empty() { origin.actor.clone() } else { commit.author },
         origin: Some(RunOrigin {
             kind: origin.starter.kind.as_str().to_owned(),

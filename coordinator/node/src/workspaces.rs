@@ -57,7 +57,8 @@ fn to_api_workspace(
         name: name.to_owned(),
         claim: key.split_once('/').map_or(key, |(_, name)| name).to_owned(),
         agent: claim.home.clone(),
-        kept_until: kept_until.filter(|_| !snapshot.is_empty()),
+        kept_until: kept_until.clone().filter(|_| !snapshot.is_empty()),
         snapshot,
+        warning: kept_until.as_ref().and_then(|_| claim.final_warning()),
     }
 }

@@ -6,8 +6,8 @@ use tenon_tekton::pod::HostPermission;
 
 use super::fit::{self, PlacementObstacle};
 use super::{Agent, ClaimLocation, UnavailableReason};
-use crate::AttemptId;
 use crate::work::{FileAffinity, Requirements};
+use crate::{AttemptId, SEPARATE_WORKSPACES};
 
 /// The number of agents that cannot run an attempt for the same reason.
 #[derive(Default)]
@@ -98,6 +98,9 @@ pub(super) fn explain<'a>(
         )),
         (Some(name), None, _) if home.is_none() => {
             message.push_str(&format!("; the run's volume is on {name}, which is disconnected"));
+        }
+        (Some(_), None, _) if !requirements.unsaved && found.contains_key(&PlacementObstacle::Volume) => {
+            message.push_str(&format!("; with the annotation {SEPARATE_WORKSPACES}, it could run on any agent"));
         }
         (None, _, Some(name))
             if ready > 0 && !name.is_empty() && !requirements.lost_on.contains(name) =>

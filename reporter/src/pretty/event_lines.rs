@@ -124,6 +124,15 @@ fn event_text(event: &Event, tasks: &Tasks, style: Style) -> Option<String> {
             let cached = cache_lines::status_suffix(event);
             format!("{}{why}{cached}", style.paint(paint, &format!("{sign} {word}{took}")))
         }
+        Kind::RunEnd => {
+            let messages = event.workspaces.iter().filter_map(|used| {
+                Some(format!("warning: claim {}: {}", used.claim, used.message.as_ref()?))
+            });
+            let lines: Vec<String> = messages
+                .map(|line| style.paint(Paint::WARN, &remove_control_characters(&line, false)))
+                .collect();
+            Some(lines.join("\n")).filter(|text| !text.is_empty())?
+        }
         Kind::StepEnd => step_end_text(event, tasks, style)?,
         Kind::SidecarEnd => match event.exit_code {
             Some(code) if code != 0 && event.status == Some(Status::Failed) => {

@@ -8,12 +8,13 @@ use serde::Serialize;
 use tenon_engine::directory_cache::DirectoryCacheUse;
 use tenon_engine::event::{MatrixCell, Status};
 use tenon_engine::plan::QUOTA_REASON_PREFIX;
-use tenon_engine::{Event, Kind};
+use tenon_engine::{Event, Kind, SEPARATE_WORKSPACES};
 use tenon_proto::control::v1::{LogLine, LogMarksRequest, Run, TaskExplanation};
 use tenon_reporter::critical_path::{CriticalPath, PathSegment};
 use tenon_reporter::filter::Filter;
 use tenon_reporter::pretty::{
-    directory_lines, label, miss_line, remove_control_characters, slow_pulls, status_words,
+    directory_lines, duration, label, miss_line, remove_control_characters, slow_pulls,
+    status_words,
 };
 use tenon_tekton::graph::Graph;
 use tenon_tekton::v1::PipelineSpec;
@@ -28,6 +29,8 @@ use crate::terminal;
 
 /// The maximum number of failed tasks for which the output includes lines of their log.
 const MAX_EXCERPTS: usize = 10;
+/// The shortest wait for the agent of a shared workspace that is worth a hint, in milliseconds.
+const MIN_CLAIM_WAIT_MS: u64 = 1000;
 
 pub fn execute_explain(runs: &dyn RunSource, args: &RunsExplainArgs) -> Result<Exit, Failure> {
     let mut explained = runs.explain(&runs.find(&args.run)?)?;
@@ -38,9 +41,28 @@ pub fn execute_explain(runs: &dyn RunSource, args: &RunsExplainArgs) -> Result<E
     });
     print_output(args.output, &value, || {
         let critical_path = format_critical_path(critical_path);
-        format!("{}  {}  {}\n{explained}{critical_path}", run.id, run.shown_name(), run.status)
+        let advice = format_claim_wait(run);
+        format!(
+            "{}  {}  {}\n{explained}{critical_path}{advice}",
+            run.id,
+            run.shown_name(),
+            run.status
+        )
     })?;
     Ok(Exit::Success)
+}
+
+/// Says how long tasks have waited for the agent of a shared workspace, and how to avoid this.
+fn format_claim_wait(run: &Run) -> String {
+    let Some(millis) = run.claim_wait_ms.filter(|millis| *millis >= MIN_CLAIM_WAIT_MS) else {
+        return String::new();
+    };
+    let advice = format!(
+        "Tasks have waited {} for the one agent with their workspace, while other agents had room. \
+         With the annotation {SEPARATE_WORKSPACES}: \"true\", each task gets its own copy on any agent.",
+        duration(i64::try_from(millis).unwrap_or(i64::MAX))
+    );
+    format!("\n{}", terminal::indent_text(&advice, 0))
 }
 
 /// Explains what a run and each of its tasks are doing or waiting for, or how they ended.

@@ -75,6 +75,12 @@ pub fn read_snapshot(
 pub fn execute_files(runs: &dyn RunSource, args: &RunsFilesArgs) -> Result<Exit, Failure> {
     let run = runs.find(&args.run)?;
     let all = runs.workspaces(&run)?;
+    for Workspace { known, .. } in &all {
+        let is_selected = args.workspace.as_ref().is_none_or(|name| *name == known.name);
+        if let Some(warning) = known.warning.as_ref().filter(|_| is_selected) {
+            crate::terminal::wrapped_note(&format!("warning: workspace {}: {warning}", known.name));
+        }
+    }
     if args.workspace.is_none() && args.only.is_none() && args.to.is_none() {
         print_output(args.output, &all, || format_workspaces(&run, &all))?;
         return Ok(Exit::Success);
