@@ -20,6 +20,8 @@ use crate::{Result, http};
 pub const PATIENCE: Duration = Duration::from_secs(60);
 /// The interval between two checks of a condition.
 const LOOK: Duration = Duration::from_millis(5);
+/// The key with which coordinators encrypt Secrets.
+const SECRETS_KEY: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
 
 /// The coordinator processes of one cluster.
 pub struct Cluster {
@@ -41,6 +43,15 @@ impl Cluster {
     /// Starts a cluster of `size` coordinators with empty data directories.
     pub async fn start(setting: &Setting, name: &str, size: usize) -> Result<Cluster> {
         Cluster::start_with(setting, name, size, &[]).await
+    }
+
+    /// Starts a cluster that can store Secrets.
+    pub async fn start_with_secrets(setting: &Setting, name: &str, size: usize) -> Result<Cluster> {
+        let key_file = setting.dir(&format!("{name}-key"))?.join("secrets.key");
+        std::fs::write(&key_file, SECRETS_KEY)
+            .map_err(|error| format!("write the key: {error}"))?;
+        let options = ["--secrets-key", &key_file.to_string_lossy()];
+        Cluster::start_with(setting, name, size, &options).await
     }
 
     /// Starts a cluster whose coordinators get additional command-line options.

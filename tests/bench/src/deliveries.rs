@@ -19,7 +19,6 @@ use crate::watch::Watch;
 use crate::{Result, http};
 
 const SECRET: &str = "benchmark";
-const KEY: &str = "0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef";
 const LISTENER: &str = "/v1/listeners/default/bench";
 /// The size of the text that makes a payload as large as a typical one of GitHub.
 const PADDING_BYTES: usize = 20_000;
@@ -27,10 +26,7 @@ const PADDING_BYTES: usize = 20_000;
 const QUIET_PERIOD: Duration = Duration::from_secs(10);
 
 pub async fn measure(setting: &Setting) -> Result<Vec<Figure>> {
-    let key_file = setting.dir("deliveries-key")?.join("secrets.key");
-    std::fs::write(&key_file, KEY).map_err(|error| format!("write the key: {error}"))?;
-    let options = ["--secrets-key", &key_file.to_string_lossy()];
-    let mut cluster = Cluster::start_with(setting, "deliveries", 3, &options).await?;
+    let mut cluster = Cluster::start_with_secrets(setting, "deliveries", 3).await?;
     let _fleet = Fleet::start(&cluster.urls(), 1, 1024);
     create_listener(cluster.port(0)).await?;
     warm_up(&cluster).await?;

@@ -2,7 +2,7 @@
 //! archive of the same files to the same server, with `tar`, `zstd` and `rclone`.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Instant;
 
@@ -51,8 +51,8 @@ struct Round {
 pub async fn measure(setting: &Setting) -> Result<Vec<Figure>> {
     let count = setting.scale(20_000);
     let source = setting.dir("files-source")?;
-    write_files(&source.join("all"), 0..count, 1)?;
-    write_files(&source.join("changed"), (0..count).step_by(100), 2)?;
+    write_files(&source.join("all"), 0..count, FILE_BYTES, 1)?;
+    write_files(&source.join("changed"), (0..count).step_by(100), FILE_BYTES, 2)?;
     let mut rounds = Vec::new();
     for _ in 0..setting.count(3, 1) {
         rounds.push(measure_round(setting, &source).await?);
@@ -158,22 +158,32 @@ async fn measure_round(setting: &Setting, source: &Path) -> Result<Round> {
 }
 
 /// Writes files that compress to about half of their size. Their content depends on `seed`.
-fn write_files(dir: &Path, numbers: impl Iterator<Item = usize>, seed: u64) -> Result<()> {
+pub fn write_files(
+    dir: &Path,
+    numbers: impl Iterator<Item = usize>,
+    file_bytes: usize,
+    seed: u64,
+) -> Result<()> {
     let mut random = seed;
     for number in numbers {
-        let mut content = Vec::with_capacity(FILE_BYTES);
-        while content.len() < FILE_BYTES {
+        let mut content = Vec::with_capacity(file_bytes);
+        while content.len() < file_bytes {
             random ^= random << 13;
             random ^= random >> 7;
             random ^= random << 17;
             content.extend((random & 0x0f0f_0f0f_0f0f_0f0f).to_le_bytes());
         }
-        let folder = dir.join((number / 100).to_string());
-        fs::create_dir_all(&folder)
-            .and_then(|()| fs::write(folder.join(number.to_string()), content))
-            .map_err(|error| format!("write to {}: {error}", folder.display()))?;
+        let file = file_path(dir, number);
+        fs::create_dir_all(file.parent().unwrap_or(dir))
+            .and_then(|()| fs::write(&file, content))
+            .map_err(|error| format!("write {}: {error}", file.display()))?;
     }
     Ok(())
+}
+
+/// Returns the path of a file that [`write_files`] writes.
+pub fn file_path(dir: &Path, number: usize) -> PathBuf {
+    dir.join((number / 100).to_string()).join(number.to_string())
 }
 
 /// Returns a run that executes each script on its agent, one after the other. The scripts execute in

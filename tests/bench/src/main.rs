@@ -22,6 +22,7 @@ mod figure;
 mod files;
 mod followers;
 mod footprint;
+mod git_server;
 mod http;
 mod journal;
 mod latency;
@@ -29,14 +30,18 @@ mod lean;
 mod lines;
 mod load;
 mod logs;
+mod merge;
 mod neighbour;
+mod next_commit;
 mod objects;
 mod past;
 mod process;
+mod project;
 mod proposals;
 mod real;
 mod secured;
 mod setting;
+mod spread;
 mod start;
 mod tasks;
 mod watch;
@@ -84,6 +89,11 @@ const SUITES: [(&str, &[&str]); 2] = [
             "secured",
             "churn",
             "files",
+            "jobs",
+            "readers",
+            "writers",
+            "commit",
+            "merge",
             "backlog",
             "neighbour",
             "agents",
@@ -92,20 +102,26 @@ const SUITES: [(&str, &[&str]); 2] = [
 ];
 
 fn main() -> ExitCode {
-    let outcome = Setting::of_arguments(std::env::args().skip(1)).and_then(|setting| {
-        let runtime = tokio::runtime::Builder::new_multi_thread()
-            .enable_all()
-            .build()
-            .map_err(|error| format!("cannot start: {error}"))?;
-        runtime.block_on(measure(&setting))
-    });
-    match outcome {
+    match run() {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("{error}");
             ExitCode::FAILURE
         }
     }
+}
+
+fn run() -> Result<()> {
+    let mut arguments = std::env::args().skip(1).peekable();
+    if arguments.next_if_eq(merge::SUBCOMMAND).is_some() {
+        return merge::merge_and_print(arguments);
+    }
+    let setting = Setting::of_arguments(arguments)?;
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .build()
+        .map_err(|error| format!("cannot start: {error}"))?;
+    runtime.block_on(measure(&setting))
 }
 
 async fn measure(setting: &Setting) -> Result<()> {
@@ -130,6 +146,11 @@ async fn measure(setting: &Setting) -> Result<()> {
             "churn" => churn::measure(setting).await?,
             "connected" => connected::measure(setting).await?,
             "files" => files::measure(setting).await?,
+            "jobs" => spread::measure_jobs(setting).await?,
+            "readers" => spread::measure_readers(setting).await?,
+            "writers" => spread::measure_writers(setting).await?,
+            "commit" => next_commit::measure(setting).await?,
+            "merge" => merge::measure(setting)?,
             "backlog" => backlog::measure(setting).await?,
             "neighbour" => neighbour::measure(setting).await?,
             "agents" => busy_agents::measure(setting).await?,

@@ -19,11 +19,11 @@ pub trait ResourceUsage {
 
 impl ResourceUsage for Process {
     fn resident(&self) -> Result<f64> {
-        read_megabytes(self, "VmRSS:")
+        read_megabytes(self.child.id(), "VmRSS:")
     }
 
     fn peak_resident(&self) -> Result<f64> {
-        read_megabytes(self, "VmHWM:")
+        read_megabytes(self.child.id(), "VmHWM:")
     }
 
     fn processor_time(&self) -> Result<f64> {
@@ -42,8 +42,13 @@ impl ResourceUsage for Process {
     }
 }
 
-fn read_megabytes(process: &Process, key: &str) -> Result<f64> {
-    let status = fs::read_to_string(format!("/proc/{}/status", process.child.id()))
+/// Returns the highest resident memory of this process since its start, in MB.
+pub fn own_peak_resident() -> Result<f64> {
+    read_megabytes(std::process::id(), "VmHWM:")
+}
+
+fn read_megabytes(process: u32, key: &str) -> Result<f64> {
+    let status = fs::read_to_string(format!("/proc/{process}/status"))
         .map_err(|error| format!("the process is gone: {error}"))?;
     let line = status.lines().find_map(|line| line.strip_prefix(key));
     let kilobytes = line.and_then(|line| line.split_whitespace().next()?.parse::<f64>().ok());
