@@ -16,7 +16,7 @@ use tenon_engine::{AttemptId, Claim, Command, Kind, RunId, Submission, Work};
 
 /// Creates a task that writes to these claims. `w` is a workspace of the run. All other names are
 /// volumes of the task.
-fn writer(name: &str, claims: &[&str], more: Value) -> Value {
+pub(super) fn writer(name: &str, claims: &[&str], more: Value) -> Value {
     let mut task = json!({
         "name": name,
         "taskSpec": {
@@ -42,7 +42,7 @@ fn writer(name: &str, claims: &[&str], more: Value) -> Value {
     task
 }
 
-fn sharing(tasks: Vec<Value>, finals: Vec<Value>) -> Submission {
+pub(super) fn sharing(tasks: Vec<Value>, finals: Vec<Value>) -> Submission {
     pipeline_run(json!({
         "workspaces": [{"name": "w", "volumeClaimTemplate": {"spec": {}}}],
         "pipelineSpec": {"workspaces": [{"name": "w"}], "tasks": tasks, "finally": finals},
@@ -50,7 +50,7 @@ fn sharing(tasks: Vec<Value>, finals: Vec<Value>) -> Submission {
 }
 
 impl Sim {
-    fn needs(&self, task_run: &str) -> Requirements {
+    pub(super) fn needs(&self, task_run: &str) -> Requirements {
         let work = self.engine.pending_work().into_iter();
         let mut needs = work.filter_map(|work| match work {
             Work::Place { attempt, requirements, .. } if attempt.task_run.ends_with(task_run) => {
@@ -62,7 +62,7 @@ impl Sim {
     }
 
     /// Places an attempt on an agent. Returns false if the engine has ignored the command.
-    fn place(&mut self, task_run: &str, agent: &str) -> bool {
+    pub(super) fn place(&mut self, task_run: &str, agent: &str) -> bool {
         let work = self.engine.pending_work().into_iter();
         let mut waiting = work.filter_map(|work| match work {
             Work::Place { attempt, .. } if attempt.task_run.ends_with(task_run) => Some(attempt),
@@ -80,16 +80,16 @@ impl Sim {
         self.engine.agent_of(&attempt).is_some()
     }
 
-    fn uses(&self, task_run: &str) -> Vec<ClaimUse> {
+    pub(super) fn uses(&self, task_run: &str) -> Vec<ClaimUse> {
         self.engine.claim_uses(&self.attempt(task_run))
     }
 
-    fn begins(&mut self, task_run: &str) {
+    pub(super) fn begins(&mut self, task_run: &str) {
         let (attempt, time) = (self.attempt(task_run), self.now);
         self.report(&attempt, Report::StepStarted { time, step: "s".to_owned() });
     }
 
-    fn ends(&mut self, task_run: &str, outcome: Outcome, snapshot: Option<&str>) {
+    pub(super) fn ends(&mut self, task_run: &str, outcome: Outcome, snapshot: Option<&str>) {
         let (attempt, time) = (self.attempt(task_run), self.now);
         if outcome == Outcome::Ran {
             self.step_ended(
@@ -102,7 +102,7 @@ impl Sim {
         self.report(&attempt, Report::ended_with(time, outcome, workspaces));
     }
 
-    fn claim(&self) -> Claim {
+    pub(super) fn claim(&self) -> Claim {
         self.engine.claims(RUN).next().expect("a claim").1.clone()
     }
 }

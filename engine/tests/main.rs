@@ -8,6 +8,7 @@ mod budgets;
 mod cancel;
 mod charges;
 mod child_pipelines;
+mod claim_copies;
 mod claims;
 mod cluster_runs;
 mod context;

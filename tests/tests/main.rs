@@ -83,6 +83,7 @@ mod rolling_upgrade;
 mod secrets;
 mod sidecars;
 mod sinks;
+mod spread;
 mod steps;
 mod stopped_steps;
 mod support;

@@ -94,6 +94,7 @@ fn agents_exchange_their_files_through_the_bucket() {
     assert_artifact_is_intact(&cluster, "one");
     download_over_http(&cluster);
     change_uploaded_directory(&cluster);
+    merge_changes_of_two_agents(&cluster);
     work_without_route_to_the_store(&cluster);
     restore_to_local_disk(&mut cluster);
     assert_artifact_is_intact(&cluster, "three");
@@ -114,6 +115,36 @@ fn move_cached_directory(cluster: &Cluster) {
         cluster.json(&["cache", "list", "--directories"]).to_string().contains("/cache")
     });
     assert_eq!(run("a2", "md5sum /cache/f"), checksum);
+}
+
+/// The merged snapshot has the chunks of an upload, and the packs of both agents.
+fn merge_changes_of_two_agents(cluster: &Cluster) {
+    cluster.tenon.file("merged/uploaded", "from the user\n");
+    let write = |name: &str| {
+        task(
+            name,
+            &json!({}),
+            &format!("head -c 300000 /dev/urandom > {name}.bin; sha256sum {name}.bin > {name}.sum"),
+        )
+    };
+    let mut check = task("check", &json!({}), &format!("cat uploaded; {CHECK}"));
+    check["runAfter"] = json!(["a1", "a2"]);
+    let on = |agent| json!({"pipelineTaskName": agent, "podTemplate": {"nodeSelector": {"kubernetes.io/hostname": agent}}});
+    let run = json!({
+        "apiVersion": "tekton.dev/v1",
+        "kind": "PipelineRun",
+        "metadata": {"name": "merged", "annotations": {"tenon.dev/separate-workspaces": "true"}},
+        "spec": {
+            "taskRunSpecs": [on("a1"), on("a2")],
+            "pipelineSpec": {"workspaces": [{"name": "w"}], "tasks": [write("a1"), write("a2"), check]},
+        },
+    });
+    cluster.tenon.file("merged.json", &run.to_string());
+    let output =
+        cluster.ask(&["run", "-f", "merged.json", "-w", "w=merged", "-o", "json"]).expect(0);
+    assert_eq!(output.log(), ["from the user", "a1.bin: OK", "a2.bin: OK"]);
+    let files = cluster.json(&["runs", "files", "merged", "w"]);
+    assert_eq!(files.as_array().unwrap().len(), 5, "{files}");
 }
 
 fn download_over_http(cluster: &Cluster) {

@@ -168,7 +168,9 @@ impl Run {
         let uid = earlier.map_or(&metadata.uid, |claims| &claims.uid);
         claims.add_initial_snapshots(&metadata.namespace, uid, workspaces);
         // For a delegated run, Kubernetes creates the claims that start empty.
-        if header.has_generation_15_limits() && !materials.delegated {
+        if (header.has_generation_15_limits() || materials.policy.is_separate)
+            && !materials.delegated
+        {
             claims
                 .add_private(&metadata.namespace, &private_claim_names(metadata, uid, workspaces));
         }

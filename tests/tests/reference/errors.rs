@@ -133,6 +133,10 @@ fn source_code_takes_error_codes_from_the_tables() {
         assert!(has_literal_code(line, &entries), "{line}");
     }
     let lines = code_lines().into_iter().filter(|(_, line)| has_literal_code(line, &entries));
+    // The engine has to recognize this code of agents, but must not depend on their protocol.
+    let restore = entries.iter().find(|entry| entry.constant == "INFRA_WORKSPACE_RESTORE").unwrap();
+    let copy = format!("const RESTORE_FAILURE: &str = {:?};", restore.code);
+    let lines = lines.filter(|(_, line)| *line != copy);
     let found: Vec<String> = lines.map(|(position, line)| format!("{position}: {line}")).collect();
     assert!(found.is_empty(), "use constants from `src/codes.rs` instead:\n{}", found.join("\n"));
 }

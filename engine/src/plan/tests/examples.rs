@@ -115,7 +115,11 @@ fn tasks_with_the_same_claim_use_the_same_agent() {
         "the same name in another run is another claim"
     );
     let message = &plan.explanations[0].message;
-    assert_eq!(message, "2 agents: 1 does not have the run's volume, 1 is full: no free slot");
+    assert_eq!(
+        message,
+        "2 agents: 1 does not have the run's volume, 1 is full: no free slot; with the annotation \
+         tenon.dev/separate-workspaces, it could run on any agent"
+    );
     let at = |home: &str| Requirements { home: Some(home.to_owned()), ..claim.clone() };
     assert_eq!(
         why(agents, at("gone")),

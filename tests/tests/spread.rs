@@ -1,0 +1,160 @@
+//! Tests of runs whose tasks use one workspace on several agents.
+
+use std::collections::BTreeSet;
+use std::fs;
+
+use serde_json::{Value, json};
+use tenon_tests::fleet::Fleet;
+use tenon_tests::process::Process;
+use tenon_tests::{CommandOutput, Tenon};
+
+const SEPARATE: &str = "tenon.dev/separate-workspaces";
+
+/// Returns a task that executes a script in the workspace `w`.
+fn task(name: &str, after: &[&str], script: &str) -> Value {
+    let step = json!({"name": "s", "image": "busybox", "workingDir": "$(workspaces.w.path)", "script": script});
+    let spec = json!({"workspaces": [{"name": "w"}], "steps": [step]});
+    json!({"name": name, "runAfter": after, "workspaces": [{"name": "w"}], "taskSpec": spec})
+}
+
+/// Gives a task the rows 1 to 3, with the param `row`.
+fn with_rows(mut task: Value) -> Value {
+    task["matrix"] = json!({"params": [{"name": "row", "value": ["1", "2", "3"]}]});
+    task["taskSpec"]["params"] = json!([{"name": "row"}]);
+    task
+}
+
+fn pipeline(annotations: &Value, tasks: &[Value]) -> String {
+    let run = json!({
+        "apiVersion": "tekton.dev/v1",
+        "kind": "PipelineRun",
+        "metadata": {"generateName": "spread-", "annotations": annotations},
+        "spec": {
+            "workspaces": [{"name": "w", "volumeClaimTemplate": {"spec": {}}}],
+            "pipelineSpec": {"workspaces": [{"name": "w"}], "tasks": tasks},
+        },
+    });
+    run.to_string()
+}
+
+/// Starts a cluster with three agents, which have one slot each.
+fn three_agents() -> (Fleet, Vec<Process>) {
+    let mut fleet = Fleet::start(1);
+    fleet.ask(&["agents", "drain", "a1"]).expect(0);
+    fleet.agent = None;
+    let start = |name| {
+        let agent = fleet.agent_with(name, &["--slots", "1"]);
+        fleet.until_up(name);
+        agent
+    };
+    let agents = ["b1", "b2", "b3"].map(start).into();
+    (fleet, agents)
+}
+
+fn find_ends(events: &[Value], task: &str) -> Vec<Value> {
+    let is_end = |event: &&Value| event["kind"] == "task-end" && event["task"] == task;
+    events.iter().filter(is_end).cloned().collect()
+}
+
+fn count_agents(output: &CommandOutput, task: &str) -> usize {
+    let ends = find_ends(&output.events(), task);
+    ends.iter().map(|end| end["agent"].to_string()).collect::<BTreeSet<_>>().len()
+}
+
+#[test]
+fn readers_use_all_agents_and_shared_writers_explain_their_wait() {
+    let (fleet, _agents) = three_agents();
+    let clone = task("clone", &[], "echo source > file");
+    let mut read = with_rows(task("read", &["clone"], "cat file"));
+    read["taskSpec"]["workspaces"][0]["readOnly"] = json!(true);
+    let output =
+        fleet.run(&pipeline(&json!({}), &[clone.clone(), read]), &["-o", "json"]).expect(0);
+    assert_eq!(output.log(), ["source"; 3]);
+    assert_eq!(count_agents(&output, "read"), 3);
+    assert!(!fleet.ask(&["runs", "explain", "latest"]).expect(0).stdout.contains(SEPARATE));
+
+    let write = with_rows(task("write", &["clone"], "sleep 0.6"));
+    let output = fleet.run(&pipeline(&json!({}), &[clone, write]), &["-o", "json"]).expect(0);
+    assert_eq!(count_agents(&output, "write"), 1);
+    let explained = fleet.ask(&["runs", "explain", "latest"]).expect(0).stdout;
+    assert!(explained.contains("Tasks have waited") && explained.contains(SEPARATE), "{explained}");
+}
+
+#[test]
+fn separate_writers_use_all_agents_and_a_rerun_keeps_the_files_of_successful_rows() {
+    let (fleet, _agents) = three_agents();
+    let fixed = fleet.tenon.dir().join("fixed");
+    let write = format!(
+        "ls; touch row-$(params.row); if [ $(params.row) = 2 ] && [ ! -e {} ]; then touch broken; exit 1; fi",
+        fixed.display()
+    );
+    let tasks = [
+        task("clone", &[], "touch source obsolete"),
+        task("tidy", &["clone"], "rm obsolete"),
+        with_rows(task("write", &["tidy"], &write)),
+        task("collect", &["write"], "echo *"),
+    ];
+    let output =
+        fleet.run(&pipeline(&json!({SEPARATE: "true"}), &tasks), &["-o", "json"]).expect(5);
+    assert_eq!(output.log(), ["source"; 3]);
+    assert_eq!(count_agents(&output, "write"), 3);
+    let in_shell = fleet
+        .tenon
+        .tenon(&["shell", "latest", "--server", &fleet.servers(), "--", "ls"])
+        .expect(0)
+        .stdout;
+    assert_eq!(in_shell.trim(), "source");
+
+    fs::write(fixed, "").unwrap();
+    let again = fleet.json(&["runs", "rerun", "latest", "--from-failed"]);
+    let output = fleet.ask(&["events", again["id"].as_str().unwrap(), "--follow"]).expect(0);
+    assert_eq!(output.log(), ["source", "row-1 row-2 row-3 source"]);
+}
+
+/// Returns a run in which two tasks append to one file. `reads` adds a task that needs both.
+fn conflicting(annotations: &Value, reads: bool) -> String {
+    let mut tasks = vec![
+        task("clone", &[], "echo start > log"),
+        task("lint", &["clone"], "echo lint >> log; echo same > both"),
+        task("test", &["clone"], "echo test >> log; echo same > both"),
+        task("after-lint", &["lint"], "tail -n 1 log"),
+    ];
+    tasks.extend(reads.then(|| task("report", &["after-lint", "test"], "cat log both")));
+    pipeline(annotations, &tasks)
+}
+
+fn check_conflicts(run: impl Fn(&str, &[&str]) -> CommandOutput) {
+    let output = run(&conflicting(&json!({SEPARATE: "true"}), true), &["-o", "json"]).expect(5);
+    assert_eq!(output.log(), ["lint"]);
+    let end = &find_ends(&output.events(), "report")[0];
+    assert_eq!(end["reason"], "WorkspaceConflict");
+    let message = end["message"].as_str().unwrap();
+    assert!(message.contains(r#"tasks lint and test have changed "log""#), "{message}");
+
+    let private = json!({SEPARATE: "true", "tenon.dev/private-paths": "/log"});
+    let tasks = [
+        task("lint", &[], "echo lint > log; echo same > both"),
+        task("test", &[], "echo test > log; echo same > both"),
+        task("report", &["lint", "test"], "ls"),
+    ];
+    assert_eq!(run(&pipeline(&private, &tasks), &["-o", "json"]).expect(0).log(), ["both"]);
+
+    let unread = run(&conflicting(&json!({SEPARATE: "true"}), false), &[]).expect(0);
+    assert!(unread.stdout.contains("the final files are incomplete"), "{}", unread.stdout);
+}
+
+#[test]
+fn a_conflict_only_fails_the_task_that_reads_it() {
+    let (fleet, _agents) = three_agents();
+    check_conflicts(|yaml, args| fleet.run(yaml, args));
+    let listed = fleet.ask(&["runs", "files", "latest", "w"]).expect(0);
+    assert!(listed.stdout.contains("both") && !listed.stdout.contains("log"), "{}", listed.stdout);
+    assert!(listed.stderr.contains("incomplete"), "{}", listed.stderr);
+}
+
+#[test]
+fn a_conflict_also_shows_in_a_local_run() {
+    for tenon in [Tenon::host(), Tenon::docker()] {
+        check_conflicts(|yaml, args| tenon.run(yaml, args));
+    }
+}
