@@ -164,6 +164,20 @@ fn a_nightly_run_follows_the_schedule_in_its_file() {
 }
 
 #[test]
+fn the_parts_of_a_test_suite_run_on_several_agents() {
+    let world = World::start();
+    let reader = Reader::open(&world, "more-agents");
+    let _agent = world.fleet.agent("a2");
+    world.fleet.until_up("a2");
+
+    reader.shop.commit("topic-1", &reader.files(), "Split the tests");
+    assert_prints(&reader.run("tenon run", 0), reader.shown("tests passed"));
+    let explained = reader.run("tenon runs explain", 0);
+    assert_prints(&explained, " a1\n");
+    assert_prints(&explained, " a2\n");
+}
+
+#[test]
 fn a_red_pull_request_is_reproduced_and_fixed() {
     const STATUS: &str = "Pipelines as Code CI / all checks";
     let world = World::start();
