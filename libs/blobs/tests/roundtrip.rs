@@ -15,6 +15,26 @@ fn is_root() -> bool {
 }
 
 #[test]
+fn scattered_changes_of_a_git_pack_need_few_new_bytes() {
+    let home = tempfile::tempdir().unwrap();
+    let (dir, options) = (home.path().join("a"), Options::default());
+    let store = LocalStore::open(&home.path().join("store"), 0).unwrap();
+    let mut pack = noise(1, 6_000_000);
+    write(&dir.join("pack-1.pack"), &pack);
+    save(&dir, &store, None, &options).unwrap();
+
+    for change in 0..10 {
+        pack.insert(300_000 + change * 600_000, 0);
+    }
+    std::fs::remove_file(dir.join("pack-1.pack")).unwrap();
+    write(&dir.join("pack-2.pack"), &pack);
+    let saved = save(&dir, &store, None, &options).unwrap();
+    assert!(saved.new_bytes < 800_000, "{}", saved.new_bytes);
+    restore(saved.id, &home.path().join("b"), &store, None, &options).unwrap();
+    assert_same(&list_tree(&dir), &list_tree(&home.path().join("b")));
+}
+
+#[test]
 #[ignore = "system test: needs root"]
 fn every_kind_of_entry_is_restored() {
     let home = tempfile::tempdir().unwrap();

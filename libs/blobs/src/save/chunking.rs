@@ -13,6 +13,9 @@ use crate::chunk::looks_like_root;
 
 /// Minimum, average and maximum size of a chunk of a file, in bytes.
 const FILE_CHUNK_SIZES: [usize; 3] = [32 << 10, 128 << 10, 512 << 10];
+/// The same sizes for a pack of Git. Each clone writes a new pack with all files of a commit, so every
+/// changed file also changes a chunk of the pack.
+const GIT_PACK_CHUNK_SIZES: [usize; 3] = [8 << 10, 32 << 10, 128 << 10];
 /// Minimum, average and maximum size of a manifest chunk, in bytes. They are smaller than file
 /// chunks, because one changed timestamp forces the whole chunk to be stored again.
 const MANIFEST_CHUNK_SIZES: [usize; 3] = [8 << 10, 32 << 10, 128 << 10];
@@ -31,8 +34,18 @@ pub(crate) const SLICE_SIZE: u64 = 8 << 20;
 /// Splits a part of a file into chunks. A chunk that would look like the root of a snapshot is split
 /// again after its first byte.
 pub fn split_file(content: &[u8]) -> Vec<Range<usize>> {
+    split_with_sizes(content, FILE_CHUNK_SIZES)
+}
+
+/// Like [`split_file`], with the chunk sizes that suit a file of this name.
+pub(crate) fn split_named_file(name: &[u8], content: &[u8]) -> Vec<Range<usize>> {
+    let is_git_pack = name.starts_with(b"pack-") && name.ends_with(b".pack");
+    split_with_sizes(content, if is_git_pack { GIT_PACK_CHUNK_SIZES } else { FILE_CHUNK_SIZES })
+}
+
+fn split_with_sizes(content: &[u8], sizes: [usize; 3]) -> Vec<Range<usize>> {
     let mut chunks = Vec::new();
-    for mut chunk in cut(content, FILE_CHUNK_SIZES) {
+    for mut chunk in cut(content, sizes) {
         if looks_like_root(&content[chunk.clone()]) {
             chunks.push(chunk.start..chunk.start + 1);
             chunk.start += 1;

@@ -93,7 +93,8 @@ impl<'a> Reader<'a> {
         let got = match got {
             Ok((content, xattrs, steady)) => {
                 let content = Bytes::from(content);
-                let chunks = chunking::split_file(&content).into_iter();
+                let chunks =
+                    chunking::split_named_file(&self.items[item].name, &content).into_iter();
                 let segments = chunks
                     .map(|range| {
                         let length = range.len() as u32;
