@@ -25,6 +25,16 @@ fn boxed(file: File) -> Box<dyn DiskFile> {
     Box::new(file)
 }
 
+struct LockedDirectory(File);
+
+impl Drop for LockedDirectory {
+    /// Closing is not enough, because a child process that is being started has a copy of the handle.
+    fn drop(&mut self) {
+        // If this fails, the lock ends with the last copy.
+        let _ = self.0.unlock();
+    }
+}
+
 impl Disk for RealDisk {
     fn create_dir_all(&self, dir: &Path) -> io::Result<()> {
         fs::create_dir_all(dir)
@@ -80,7 +90,7 @@ impl Disk for RealDisk {
     fn lock_dir(&self, dir: &Path) -> io::Result<Option<DirectoryLock>> {
         let handle = File::open(dir)?;
         match handle.try_lock() {
-            Ok(()) => Ok(Some(Box::new(handle))),
+            Ok(()) => Ok(Some(Box::new(LockedDirectory(handle)))),
             Err(TryLockError::WouldBlock) => Ok(None),
             Err(TryLockError::Error(error)) => Err(error),
         }
