@@ -3,8 +3,12 @@
 
 use std::fs;
 use std::path::Path;
+use std::sync::Mutex;
 
 use tenon_store::{Batch, SledStore, Store};
+
+/// Held by the tests that use much memory, because one of them measures that of the whole process.
+static MEMORY: Mutex<()> = Mutex::new(());
 
 fn put(store: &SledStore, key: &str, value: Vec<u8>) {
     let mut batch = Batch::new();
@@ -31,6 +35,7 @@ fn resident_mebibytes() -> u64 {
 
 #[test]
 fn large_values_do_not_stay_in_memory() {
+    let _alone = MEMORY.lock();
     let dir = tempfile::tempdir().unwrap();
     let before = resident_mebibytes();
     let store = SledStore::open(dir.path()).unwrap();
@@ -50,6 +55,7 @@ fn large_values_do_not_stay_in_memory() {
 
 #[test]
 fn rewriting_one_large_value_does_not_fill_the_disk() {
+    let _alone = MEMORY.lock();
     let dir = tempfile::tempdir().unwrap();
     let store = SledStore::open(dir.path()).unwrap();
     let mut small = Batch::new();
