@@ -6,7 +6,7 @@ use std::fs;
 use serde_json::{Value, json};
 use tenon_tests::fleet::Fleet;
 use tenon_tests::process::Process;
-use tenon_tests::{CommandOutput, Tenon};
+use tenon_tests::{CommandOutput, Tenon, finish};
 
 const SEPARATE: &str = "tenon.dev/separate-workspaces";
 
@@ -39,7 +39,7 @@ fn pipeline(annotations: &Value, tasks: &[Value]) -> String {
 
 /// Starts a cluster with three agents, which have one slot each.
 fn three_agents() -> (Fleet, Vec<Process>) {
-    let mut fleet = Fleet::start(1);
+    let mut fleet = Fleet::start_on(Tenon::host().allowing_its_directory(), 1, &[]);
     fleet.ask(&["agents", "drain", "a1"]).expect(0);
     fleet.agent = None;
     let start = |name| {
@@ -83,15 +83,18 @@ fn readers_use_all_agents_and_shared_writers_explain_their_wait() {
 #[test]
 fn separate_writers_use_all_agents_and_a_rerun_keeps_the_files_of_successful_rows() {
     let (fleet, _agents) = three_agents();
-    let fixed = fleet.tenon.dir().join("fixed");
-    let write = format!(
-        "ls; touch row-$(params.row); if [ $(params.row) = 2 ] && [ ! -e {} ]; then touch broken; exit 1; fi",
-        fixed.display()
-    );
+    let marks = fleet.tenon.dir().join("marks");
+    fs::create_dir(&marks).unwrap();
+    let script = "ls; touch row-$(params.row)
+        if [ $(params.row) = 2 ] && [ ! -e /marks/fixed ]; then touch broken; exit 1; fi";
+    let mut write = with_rows(task("write", &["tidy"], script));
+    write["taskSpec"]["volumes"] = json!([{"name": "marks", "hostPath": {"path": marks}}]);
+    write["taskSpec"]["steps"][0]["volumeMounts"] =
+        json!([{"name": "marks", "mountPath": "/marks"}]);
     let tasks = [
         task("clone", &[], "touch source obsolete"),
         task("tidy", &["clone"], "rm obsolete"),
-        with_rows(task("write", &["tidy"], &write)),
+        write,
         task("collect", &["write"], "echo *"),
     ];
     let output =
@@ -105,10 +108,37 @@ fn separate_writers_use_all_agents_and_a_rerun_keeps_the_files_of_successful_row
         .stdout;
     assert_eq!(in_shell.trim(), "source");
 
-    fs::write(fixed, "").unwrap();
+    fs::write(marks.join("fixed"), "").unwrap();
     let again = fleet.json(&["runs", "rerun", "latest", "--from-failed"]);
     let output = fleet.ask(&["events", again["id"].as_str().unwrap(), "--follow"]).expect(0);
     assert_eq!(output.log(), ["source", "row-1 row-2 row-3 source"]);
+}
+
+#[test]
+fn imported_jobs_that_pass_files_on_use_all_agents() {
+    let (fleet, _agents) = three_agents();
+    let workflow = "\
+on: push
+jobs:
+  build:
+    strategy: {matrix: {part: [a, b, c]}}
+    steps:
+    - uses: actions/checkout@v4
+    - run: echo @${{ matrix.part }} > ${{ matrix.part }}.txt
+    - {uses: actions/upload-artifact@v4, with: {name: '${{ matrix.part }}', path: '*.txt'}}
+  collect:
+    needs: build
+    steps: [{uses: actions/download-artifact@v4}, {run: cat */*.txt}]";
+    fleet.tenon.file("project/.github/workflows/ci.yml", workflow);
+    let in_project = |args: &[&str]| {
+        let mut command = fleet.tenon.command(args);
+        finish(command.current_dir(fleet.tenon.dir().join("project")).spawn().unwrap()).expect(0)
+    };
+    in_project(&["init"]);
+    let output = in_project(&["run", "--server", &fleet.servers(), "-o", "json"]);
+    let marked = output.log().into_iter().filter(|line| line.starts_with('@'));
+    assert_eq!(Vec::from_iter(marked), ["@a", "@b", "@c"]);
+    assert_eq!(count_agents(&output, "build"), 3);
 }
 
 /// Returns a run in which two tasks append to one file. `reads` adds a task that needs both.

@@ -144,7 +144,9 @@ async fn a_remote_pipeline_overrides_the_default() {
         let spec = json!({"pipelineRef": {"resolver": "http", "params": params}});
         let run = object("PipelineRun", name, json!({}), &spec).to_string();
         // A rerun shows the submission that was stored after the Pipeline was fetched.
-        let again = rerun(node, &submit(node, "default", run).await).await;
+        let first = submit(node, "default", run).await;
+        let again = rerun(node, &first).await;
+        assert_eq!(annotation_of(node, &first).await, expected, "{name}");
         assert_eq!(annotation_of(node, &again).await, expected, "{name}");
     }
     stop(&mut nodes).await;
