@@ -15,7 +15,10 @@ mod clocks;
 mod directory_caches;
 mod duel;
 mod executors;
+mod expected_files;
+mod files;
 mod machine;
+mod merges;
 pub mod oracle;
 mod order;
 mod origins;
@@ -31,11 +34,13 @@ mod sinks;
 mod subscriber;
 mod tidy;
 pub mod trace;
+mod workspaces;
 mod world;
 
 use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+pub use expected_files::FileCounts;
 use oracle::Violation;
 use settings::Choice;
 use trace::TraceDetail;
@@ -81,6 +86,7 @@ pub struct Counts {
     pub returned: u64,
     /// Attempts that found files of another run in a claim.
     pub inherited: u64,
+    pub files: FileCounts,
     /// Tasks that have reused the cached result of an identical task.
     pub taken: u64,
     pub records: u64,
@@ -108,6 +114,7 @@ impl Counts {
         self.moved += other.moved;
         self.returned += other.returned;
         self.inherited += other.inherited;
+        self.files.add(&other.files);
         self.taken += other.taken;
         self.records += other.records;
         self.snapshots += other.snapshots;
@@ -154,6 +161,7 @@ pub fn run(seed: u64, choice: &Choice, words: TraceDetail) -> Outcome {
         moved: world.oracle.moved,
         returned: world.oracle.returned,
         inherited: world.oracle.shared.inherited,
+        files: world.oracle.file_counts,
         taken: world.oracle.equals.taken,
         records: world.oracle.records.len() as u64,
         snapshots: world.oracle.snapshots,

@@ -25,6 +25,7 @@ use tenon_replica::{Coordinator, Error, SessionId, Token};
 use tenon_store::MemoryStore;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
+use crate::merges::MergeDriver;
 use crate::queue::Micros;
 use crate::settings::{Settings, clock_rate};
 
@@ -96,6 +97,7 @@ pub struct RunningProcesses {
     pub sessions: BTreeMap<SessionId, (usize, u64)>,
     /// The sessions of executors, each with the executor and its own number for the session.
     pub executors: BTreeMap<SessionId, (usize, u64)>,
+    pub merges: MergeDriver,
     pub next_number: u64,
     /// The term in which this node is the leader, or `None` if it is not.
     pub leads: Option<u64>,
@@ -245,6 +247,7 @@ impl Machine {
             waiting: BTreeMap::new(),
             sessions: BTreeMap::new(),
             executors: BTreeMap::new(),
+            merges: MergeDriver::default(),
             next_number: 0,
             leads: None,
         });

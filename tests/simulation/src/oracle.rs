@@ -6,12 +6,14 @@ use std::fmt;
 use std::ops::ControlFlow;
 
 use tenon_engine::{AttemptId, RunId};
-use tenon_proto::agent::v1::ClaimUse;
 use tenon_replica::coordinator::{CommittedEntry, Input, RequestResult};
 use tenon_replica::replica::Configuration;
 use tenon_replica::{Coordinator, Token};
 
+use crate::agent::Mount;
 use crate::agent::task_cache::IdenticalTasks;
+use crate::expected_files::{FileCounts, Observation, Observations};
+use crate::files::{Access, short_name};
 use crate::queue::Micros;
 use crate::shared::{Watch, identity};
 use crate::trace::hash_of;
@@ -70,9 +72,11 @@ pub struct Oracle {
     /// The active attempts, each with its agent and the number of its placement. Frozen attempts
     /// are not included.
     acting: BTreeMap<(RunId, String, u32), (usize, u32)>,
-    /// The claims that each attempt uses. A claim is identified by the ID of its run, or by its own
-    /// ID, and its name.
-    claims: BTreeMap<(RunId, String, u32), BTreeSet<(RunId, String)>>,
+    /// The claims that each attempt uses, each with the result of [`identity`].
+    claims: BTreeMap<(RunId, String, u32), Vec<(RunId, Mount)>>,
+    /// The files that each placement has found in its claims.
+    pub observations: Observations,
+    pub file_counts: FileCounts,
     /// The state of the claims that several runs share.
     pub shared: Watch,
     /// The origins of runs.
@@ -139,25 +143,52 @@ impl Oracle {
     }
 
     /// Records the claims that an attempt uses.
-    pub fn uses(&mut self, attempt: &AttemptId, uses: &[ClaimUse]) {
-        let claims = uses.iter().map(|used| (identity(attempt, used), used.name.clone()));
-        let claims: BTreeSet<(RunId, String)> = claims.collect();
-        if !claims.is_empty() {
-            self.claims.insert(key_of(attempt), claims);
+    pub fn uses(&mut self, attempt: &AttemptId, mounts: &[Mount]) {
+        let claims = mounts.iter().map(|mount| (identity(attempt, &mount.used), mount.clone()));
+        if !mounts.is_empty() {
+            self.claims.insert(key_of(attempt), claims.collect());
         }
     }
 
-    /// Checks that no attempt on another agent uses the same claims at the same time.
+    /// Returns the record of a placement's directory, or `None` if the agent could not provide it.
+    pub fn observation_mut(
+        &mut self,
+        attempt: &AttemptId,
+        claim: &str,
+    ) -> Option<&mut Observation> {
+        self.observations.get_mut(attempt)?.get_mut(short_name(claim))
+    }
+
+    /// Checks that no attempt on another agent uses the same homes at the same time, and that no
+    /// reader has a copy while a task of its run writes to the home.
     fn shares(&self, agent: usize, attempt: &AttemptId) -> Result<(), Violation> {
-        let Some(claims) = self.claims.get(&key_of(attempt)) else { return Ok(()) };
-        for (key, (other, _)) in &self.acting {
-            let shared = self.claims.get(key).is_some_and(|it| !it.is_disjoint(claims));
-            if shared && *other != agent {
+        let misses_changes = |reader: &Mount, writer: &Mount| {
+            let reads_copy = reader.is_copy() && reader.access == Access::Read;
+            reads_copy && !writer.is_copy() && writer.access.writes()
+        };
+        for (claim, own) in self.claims.get(&key_of(attempt)).into_iter().flatten() {
+            let name = &own.used.name;
+            for (key, (other_agent, _)) in &self.acting {
+                let mut others = self.claims.get(key).into_iter().flatten();
+                let Some((other_claim, other)) = others.find(|(_, other)| other.used.name == *name)
+                else {
+                    continue;
+                };
+                let are_homes = !own.is_copy() && !other.is_copy();
+                let invariant = if are_homes && claim == other_claim && agent != *other_agent {
+                    "one agent acts on a claim"
+                } else if key.0 == attempt.run
+                    && (misses_changes(own, other) || misses_changes(other, own))
+                {
+                    "a reader beside a writer shares its directory"
+                } else {
+                    continue;
+                };
+                let (run, task_run, _) = key;
                 let what = format!(
-                    "{attempt} acts on agent {agent}, while {}/{} acts on a claim of it on agent {other}",
-                    key.0, key.1
+                    "{attempt} uses {name} on agent {agent}, and {run}/{task_run} on agent {other_agent}"
                 );
-                return Err(Violation::new("one agent acts on a claim", what));
+                return Err(Violation::new(invariant, what));
             }
         }
         Ok(())
@@ -392,6 +423,7 @@ impl World {
         let Some(running) = running else { return Ok(()) };
         let Some((client, attempt)) = running.waiting.remove(&token) else {
             self.progress_saved(life, token, &answer);
+            self.merge_answered(life, token, &answer);
             return Ok(());
         };
         self.check_deadline(life, client, attempt, &answer)?;

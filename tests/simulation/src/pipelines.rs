@@ -6,9 +6,11 @@ use serde_json::{Value, json};
 use tenon_engine::command::RunObject;
 use tenon_engine::{RunId, Submission};
 use tenon_journal::disk::sim::Random;
+use tenon_replica::command::GENERATION;
+use tenon_tekton::flags::Coschedule;
 use tenon_tekton::v1::{PipelineRun, TaskRun};
 
-use crate::shared::use_shared;
+use crate::workspaces::{WorkspaceOptions, add_workspaces};
 
 /// Creates a random run with this name. `shares` allows claims that several runs use. Also returns
 /// whether the run is pending and must be released.
@@ -61,41 +63,24 @@ pub fn random_run(random: &mut Random, name: &str, body: u64, shares: bool) -> (
     if pending {
         spec["status"] = json!("PipelineRunPending");
     }
-    if random.one_in(2) {
-        share_claims(random, &mut spec);
-        if shares {
-            use_shared(random, &mut spec);
-        }
+    let mut object = json!({"metadata": metadata, "spec": spec});
+    // The other runs follow the rules of an older release, as during an upgrade.
+    let is_current = !random.one_in(4);
+    let several_claims = is_current && random.one_in(3);
+    if random.below(5) < 3 {
+        let options =
+            WorkspaceOptions { shared_claims: shares, separate: is_current, several_claims };
+        add_workspaces(random, &mut object, options);
     }
-    let object = json!({"metadata": metadata, "spec": spec});
     let object: PipelineRun = serde_json::from_value(object).expect("a PipelineRun");
     let mut submission = submission(RunObject::PipelineRun(Box::new(object)));
     submission.can_be_released = true;
     submission.parallel = parallel;
-    (submission, pending)
-}
-
-/// Lets most tasks write to one of two claims, often one after the other.
-fn share_claims(random: &mut Random, spec: &mut Value) {
-    let template = |name: &str| json!({"name": name, "volumeClaimTemplate": {"spec": {}}});
-    spec["workspaces"] = json!([template("w"), template("v")]);
-    spec["pipelineSpec"]["workspaces"] = json!([{"name": "w"}, {"name": "v"}]);
-    let chain = random.one_in(3);
-    for list in ["tasks", "finally"] {
-        let tasks = spec["pipelineSpec"][list].as_array_mut().into_iter().flatten();
-        for (index, task) in tasks.enumerate() {
-            if list == "tasks" && index > 0 && (chain || random.one_in(2)) {
-                task["runAfter"] = json!([format!("t{}", index - 1)]);
-            }
-            let workspace = match random.below(6) {
-                0 => continue,
-                1 => "v",
-                _ => "w",
-            };
-            task["workspaces"] = json!([{"name": "x", "workspace": workspace}]);
-            task["taskSpec"]["workspaces"] = json!([{"name": "x"}]);
-        }
+    submission.context.get_or_insert_default().generation = is_current.then_some(GENERATION);
+    if several_claims {
+        submission.flags.coschedule = Coschedule::Disabled;
     }
+    (submission, pending)
 }
 
 fn submission(run: RunObject) -> Submission {
@@ -146,7 +131,8 @@ fn random_task(random: &mut Random, index: u64, earlier: u64, finals: bool) -> V
     if random.one_in(4) {
         task["onError"] = json!("continue");
     }
-    if random.one_in(4) {
+    // Tekton rejects a run with a task that has both `onError` and `retries`.
+    if random.one_in(if task.get("onError").is_some() { 30 } else { 3 }) {
         task["retries"] = json!(random.below(3));
     }
     if random.one_in(6) {

@@ -5,13 +5,14 @@ use std::ops::{Bound, ControlFlow};
 
 use serde_json::Value;
 use tenon_engine::command::RunObject;
-use tenon_engine::{AttemptId, RunId};
+use tenon_engine::{AttemptId, RunId, Submission};
 use tenon_history as history;
 use tenon_replica::coordinator::Input;
 use tenon_replica::event_log::{DocumentKind, Record};
 use tenon_store::Store as _;
 
 use crate::client::ClientRequest;
+use crate::expected_files::FileCheck;
 use crate::oracle::Violation;
 use crate::order::RunOrder;
 use crate::queue::{MS, Micros, SECOND};
@@ -228,12 +229,14 @@ impl World {
         let mut names: BTreeMap<String, Vec<RunId>> = BTreeMap::new();
         let mut lines: BTreeMap<String, u32> = BTreeMap::new();
         let mut up: BTreeMap<String, bool> = BTreeMap::new();
+        let mut files = FileCheck::default();
         let mut last_seq = 0;
         let unreadable = |what: String| Violation::new("readable history", what);
         for record in records {
             match Record::parse(record).map_err(unreadable)? {
                 Record::Document { kind: DocumentKind::Submission, run, content } => {
-                    let (mut order, waits) = submitted(&content).map_err(unreadable)?;
+                    let (mut order, submission) = submitted(&content).map_err(unreadable)?;
+                    let waits = submission.to_resolve;
                     order.may_time_out |= self.settings.majority_jumps();
                     if let Some(before) = runs.get_mut(&run)
                         && std::mem::take(&mut before.waits)
@@ -244,6 +247,7 @@ impl World {
                     }
                     names.entry(order.name.clone()).or_default().push(run);
                     order.waits = waits;
+                    files.add_run(run, &submission);
                     if runs.insert(run, order).is_some() {
                         let what = format!("run {run} is submitted twice");
                         return Err(Violation::new("one run for a key", what));
@@ -283,11 +287,13 @@ impl World {
                         return Err(unreadable(format!("an event of an unknown run {run}")));
                     };
                     order.event(&event, count)?;
+                    files.add_event(run, &event);
                 }
             }
         }
         self.check_agents(&up)?;
         self.check_runs(&runs, &names)?;
+        files.check(&mut self.oracle, &self.snapshots)?;
         for (line, count) in &lines {
             if *count > 1 {
                 let what = format!("line {line:?} is there {count} times");
@@ -385,13 +391,12 @@ impl World {
     }
 }
 
-/// Parses a stored submission. Also returns whether its references were not resolved yet.
-fn submitted(content: &[u8]) -> Result<(RunOrder, bool), String> {
+/// Parses a stored submission, and creates the state for checking the order of its events.
+fn submitted(content: &[u8]) -> Result<(RunOrder, Submission), String> {
     let (length, rest) = content.split_first_chunk::<8>().ok_or("a submission cut short")?;
     let length = usize::try_from(u64::from_le_bytes(*length)).unwrap_or(usize::MAX);
     let json = rest.get(..length).ok_or("a submission cut short")?;
-    let submission: tenon_engine::Submission =
-        serde_json::from_slice(json).map_err(|error| error.to_string())?;
+    let submission: Submission = serde_json::from_slice(json).map_err(|error| error.to_string())?;
     let (metadata, finals) = match &submission.run {
         RunObject::PipelineRun(run) => {
             let finals = run.spec.pipeline_spec.iter().flat_map(|spec| &spec.finally);
@@ -403,5 +408,5 @@ fn submitted(content: &[u8]) -> Result<(RunOrder, bool), String> {
     let run = serde_json::to_string(&submission.run).map_err(|error| error.to_string())?;
     let mut order = RunOrder::new(metadata.name.clone(), body.unwrap_or(u64::MAX), finals);
     order.may_time_out = run.contains("\"timeout");
-    Ok((order, submission.to_resolve))
+    Ok((order, submission))
 }

@@ -5,10 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::{Value, json};
+use serde_json::Value;
 use tenon_engine::{AttemptId, RunId};
-use tenon_journal::disk::sim::Random;
 use tenon_proto::agent::v1::ClaimUse;
+use tenon_proto::agent::v1::claim_use::Kind;
 use tenon_replica::command::{ChangeClaim, ClaimChange, Command};
 use tenon_replica::coordinator::Request;
 
@@ -19,7 +19,7 @@ use crate::world::{Phase, World};
 
 /// The names of the claims that runs can share. While a claim does not exist, runs use a separate
 /// directory instead.
-const NAMES: [&str; 2] = ["cache-0", "cache-1"];
+pub const NAMES: [&str; 2] = ["cache-0", "cache-1"];
 
 /// The state of the claims that runs share, and of the attempts that have used them.
 #[derive(Default)]
@@ -28,8 +28,8 @@ pub struct Watch {
     written: BTreeMap<RunId, BTreeSet<AttemptId>>,
     /// The placements that have ended regularly, according to the event records.
     ended: BTreeSet<AttemptId>,
-    /// The owner IDs under which agents store the directories of shared claims.
-    owners: BTreeSet<String>,
+    /// The owner IDs under which agents store the directories of shared claims and of copies.
+    pub owners: BTreeSet<String>,
     /// The number of claims that were requested at the beginning.
     made: usize,
     /// The number of attempts that found files of another run in a claim.
@@ -37,24 +37,14 @@ pub struct Watch {
 }
 
 /// Returns the ID that identifies a claim: that of its run, or its own ID if several runs share it.
+/// A copy always belongs to its run.
 pub fn identity(attempt: &AttemptId, used: &ClaimUse) -> RunId {
     let owner: RunId = used.owner.parse().unwrap_or(attempt.run);
-    match owner == attempt.run {
-        true => owner,
-        // Each location of a claim has its own ID.
-        false => RunId(ulid::Ulid(owner.0.0 - u128::from(used.moves))),
+    if owner == attempt.run || used.kind() == Kind::Copy {
+        return attempt.run;
     }
-}
-
-/// Replaces some workspaces of a run with claims that several runs can share.
-pub fn use_shared(random: &mut Random, spec: &mut Value) {
-    for workspace in spec["workspaces"].as_array_mut().into_iter().flatten() {
-        if random.one_in(2) {
-            let name = workspace["name"].clone();
-            let claim = NAMES[random.below(NAMES.len() as u64) as usize];
-            *workspace = json!({"name": name, "persistentVolumeClaim": {"claimName": claim}});
-        }
-    }
+    // Each location of a claim has its own ID.
+    RunId(ulid::Ulid(owner.0.0 - u128::from(used.moves)))
 }
 
 impl Oracle {
@@ -158,8 +148,8 @@ impl World {
         Command::from(ChangeClaim { time, namespace, name, change }).into()
     }
 
-    /// Describes a directory of a shared claim that an agent should have removed. Returns `None` if
-    /// there is none.
+    /// Describes a copy or a directory of a shared claim that an agent should have removed. Returns
+    /// `None` if there is none.
     pub fn what_is_left_of_claims(&self) -> Option<String> {
         let leader = self.leader().and_then(|life| self.machines.get(&life.0)?.running.as_ref())?;
         let engine = leader.coordinator.replica().engine();

@@ -18,7 +18,9 @@ use crate::client::Client;
 use crate::clocks::{ClockEvent, Clocks as WallClocks};
 use crate::duel::Duel;
 use crate::executors::{Executor, SimulatedExecutors};
+use crate::files::SnapshotStore;
 use crate::machine::Machine;
+use crate::merges::MergeEvent;
 use crate::oracle::{Oracle, Violation};
 use crate::queue::{MS, Micros, Queue, SECOND};
 use crate::settings::{Choice, Settings, chance};
@@ -100,6 +102,7 @@ pub enum Event {
     Clock(ClockEvent),
     /// Reports to a node that the references of a run were resolved.
     Followed(Life, RunId),
+    Merge(Life, MergeEvent),
     Trouble,
     Start(u64),
     PowerCut(Life),
@@ -156,8 +159,8 @@ pub struct World {
     pub done: bool,
     /// How often old data was removed from the nodes at the end, after all other work was done.
     pub tidied: u64,
-    /// The attempts whose files each snapshot of a claim contains, by the ID of the snapshot.
-    pub snapshots: BTreeMap<String, BTreeSet<AttemptId>>,
+    /// The snapshots and layers of claims.
+    pub snapshots: SnapshotStore,
     /// The simulated executors of custom tasks.
     pub outside: SimulatedExecutors,
     /// The simulated sink, which receives the events of runs.
@@ -202,7 +205,11 @@ impl World {
         }
         let mut trace = Trace::new(words);
         trace.say(0, || format!("{settings:?}"));
-        let agents = (0..settings.agents).map(|index| Agent::new(index, &mut random)).collect();
+        // The first agent is never removed, and can save layers.
+        let is_old = |index: usize| index > 0 && hash_of((seed, index, "old")).is_multiple_of(4);
+        let agents = (0..settings.agents)
+            .map(|index| Agent::new(index, is_old(index), &mut random))
+            .collect();
         // The last client acts as the operator.
         let clients = (0..=settings.clients).map(|_| Client::default()).collect();
         let subscribers = (0..settings.subscribers).map(|_| Subscriber::default()).collect();
@@ -226,7 +233,7 @@ impl World {
             duel: None,
             done: false,
             tidied: 0,
-            snapshots: BTreeMap::new(),
+            snapshots: SnapshotStore::new(),
             outside: SimulatedExecutors::default(),
             told: SimulatedSink::default(),
             clocks,
@@ -420,6 +427,7 @@ impl World {
                 self.followed(life, run);
                 Ok(())
             }
+            Event::Merge(life, event) => self.merge_event(life, event),
             Event::Subscribe(subscriber) => self.subscriber_turn(subscriber),
             Event::Trouble => self.trouble(),
             Event::Start(node) => self.start(node),
@@ -731,6 +739,7 @@ impl World {
                 self.queue.at(at, Event::Wakeup(life));
             }
         }
+        self.check_merge_signal(life);
         self.watch_state(life)
     }
 

@@ -8,7 +8,7 @@ use tenon_journal::output::{ChunkBuilder, Stream};
 use tenon_proto::agent::v1 as proto;
 use tenon_proto::agent::v1::report::What;
 
-use super::{Act, Live, SpooledReport, from_wire, to_wire};
+use super::{Act, Live, Mount, SpooledReport, from_wire, to_wire};
 use crate::oracle::Violation;
 use crate::queue::{MS, Micros, SECOND};
 use crate::settings::pick;
@@ -33,15 +33,16 @@ impl World {
         state.runs.insert(attempt.run.to_string());
         state.runs.extend(task.claim_uses.iter().map(|used| used.owner.clone()));
         self.trace.say(self.queue.now(), || format!("agent {agent} begins {attempt}"));
-        self.oracle.uses(&attempt, &task.claim_uses);
         let pod: serde_json::Value = serde_json::from_str(&task.pod_json)
             .map_err(|error| Violation::new("messages fit", format!("a Pod: {error}")))?;
+        let mounts = Mount::list(task.claim_uses, &pod)?;
+        self.oracle.uses(&attempt, &mounts);
         if task.remembering.is_some() {
             self.oracle.is_remembered(&attempt, &pod);
         }
         self.oracle.begins(agent, &attempt)?;
         self.oracle.starts_from_directories(&attempt, &task.directory_caches)?;
-        let failure = self.make_claims(agent, &attempt, &task.claim_uses)?;
+        let failure = self.make_claims(agent, &attempt, &mounts)?;
         let steps: VecDeque<String> = pod["steps"]
             .as_array()
             .into_iter()
@@ -56,8 +57,7 @@ impl World {
             plan.truncate(1);
             plan.push_back((MS, Act::Ends(outcome)));
         }
-        let uses = task.claim_uses;
-        let live = Live { plan, number: 1, left: steps, stopping: false, frozen: false, uses };
+        let live = Live { plan, number: 1, left: steps, stopping: false, frozen: false, mounts };
         self.agents[agent].live.insert(attempt.clone(), live);
         self.plan_next(agent, &attempt);
         Ok(())
@@ -202,11 +202,11 @@ impl World {
                 self.report(agent, attempt, What::StepEnded(end), Vec::new());
             }
             Act::Ends(outcome) => {
-                let uses = state.live.remove(attempt).map(|live| live.uses).unwrap_or_default();
+                let mounts = state.live.remove(attempt).map(|live| live.mounts).unwrap_or_default();
                 state.ended.insert(attempt.clone());
                 self.oracle.rests(agent, attempt);
                 self.trace.say(self.queue.now(), || format!("agent {agent} ends {attempt}"));
-                let workspaces = self.save_claims(agent, attempt, &uses, &outcome);
+                let workspaces = self.save_claims(agent, attempt, &mounts, &outcome);
                 let ended =
                     proto::Ended { outcome: Some(outcome), workspaces, ..Default::default() };
                 self.report(agent, attempt, What::Ended(ended), Vec::new());

@@ -1,31 +1,63 @@
-//! The claims of simulated agents. Records which attempts have written to each directory and which
-//! snapshots contain their files, and checks that no attempt starts without the files of earlier
-//! ones.
+//! The claims of simulated agents: homes, copies, snapshots and layers. Checks that no attempt starts
+//! in a home without the files of earlier ones, and records all directories for `expected_files`.
 //!
 //! Like a real agent, a simulated one only uses an existing directory if the coordinator expects it
 //! there. A snapshot is reported together with the end of the attempt.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use serde_json::Value;
 use tenon_engine::event::Status;
 use tenon_engine::explain::TaskState;
 use tenon_engine::{AttemptId, RunId};
 use tenon_proto::agent::v1 as proto;
-use tenon_proto::agent::v1::claim_use::From;
+use tenon_proto::agent::v1::claim_use::{From, Kind};
 
+use crate::expected_files::Observation;
+use crate::files::{ACCESSES, Access, FilePath, Files, parse_accesses, short_name};
 use crate::oracle::Violation;
 use crate::queue::{Micros, SECOND};
+use crate::shared::identity;
 use crate::trace::hash_of;
 use crate::world::{Phase, World};
 
 /// The directory of a claim on an agent.
-#[derive(Clone, Default)]
 pub struct Directory {
-    /// The number of times that the claim was assigned to an agent. An agent only uses the
-    /// directory if the coordinator expects the same number.
+    /// The version of the directory. An agent only uses it if the coordinator expects this version.
     moves: u64,
-    /// The attempts whose files the directory contains.
-    written: BTreeSet<AttemptId>,
+    files: Files,
+    /// The files with which the directory was created. A layer contains the changes since then.
+    restored: Files,
+}
+
+/// A claim of an attempt.
+#[derive(Clone)]
+pub struct Mount {
+    /// The coordinator's instructions for the directory.
+    pub used: proto::ClaimUse,
+    /// The way in which the steps use the directory.
+    pub access: Access,
+}
+
+impl Mount {
+    /// Combines the claims of an attempt with the annotation of its Pod.
+    pub fn list(uses: Vec<proto::ClaimUse>, pod: &Value) -> Result<Vec<Mount>, Violation> {
+        let accesses = parse_accesses(pod["annotations"][ACCESSES].as_str().unwrap_or_default());
+        let to_mount = |used: proto::ClaimUse| match accesses.get(short_name(&used.name)) {
+            Some(&access) => Ok(Mount { used, access }),
+            None => Err(Violation::new("messages fit", format!("{pod} has no {}", used.name))),
+        };
+        uses.into_iter().map(to_mount).collect()
+    }
+
+    /// Returns whether the directory is a copy instead of the home of the claim.
+    pub fn is_copy(&self) -> bool {
+        self.used.kind() == Kind::Copy
+    }
+
+    fn key(&self) -> (String, String) {
+        (self.used.owner.clone(), self.used.name.clone())
+    }
 }
 
 /// The interval after which the snapshot store can become available or unavailable.
@@ -44,42 +76,82 @@ impl World {
         &mut self,
         agent: usize,
         attempt: &AttemptId,
-        uses: &[proto::ClaimUse],
+        mounts: &[Mount],
     ) -> Result<Option<proto::ended::Outcome>, Violation> {
         let infra = |reason: &str| {
             let (reason, message) = (format!("infra/{reason}"), "simulated".to_owned());
             Ok(Some(proto::ended::Outcome::Infra(proto::Infra { reason, message })))
         };
-        for used in uses {
-            let key = (used.owner.clone(), used.name.clone());
+        for mount in mounts {
+            let (used, key) = (&mount.used, mount.key());
+            self.say(|| format!("{attempt} gets {used:?} for {:?}", mount.access));
+            if mount.is_copy() && used.save && self.agents[agent].is_old {
+                let what = format!("{attempt} writes to a copy on agent {agent}");
+                return Err(Violation::new("old agents save no layers", what));
+            }
             let there = self.agents[agent].claims.get(&key);
             if there.is_none_or(|directory| directory.moves != used.moves) {
-                let written = match &used.from {
-                    Some(From::Empty(_)) => BTreeSet::new(),
+                let files = match &used.from {
+                    Some(From::Empty(_)) => Files::new(),
                     Some(From::Snapshot(_)) if !self.snapshots_are_there() => {
                         return infra("workspace-restore");
                     }
-                    Some(From::Snapshot(snapshot)) => match self.snapshots.get(snapshot) {
-                        Some(written) => written.clone(),
-                        None => {
+                    Some(From::Snapshot(snapshot)) => {
+                        self.snapshots.restore(snapshot).ok_or_else(|| {
                             let what = format!("{attempt} is to begin with unknown {snapshot}");
-                            return Err(Violation::new("snapshots are kept", what));
-                        }
-                    },
+                            Violation::new("snapshots are kept", what)
+                        })?
+                    }
                     Some(From::OnlyHere(_)) | None => return infra("workspace-lost"),
                 };
-                self.oracle.moved += u64::from(used.moves > 1);
-                self.oracle.returned += u64::from(self.agents[agent].claims.contains_key(&key));
-                let restored = matches!(used.from, Some(From::Snapshot(_)));
-                self.oracle.restored += u64::from(restored);
-                let directory = Directory { moves: used.moves, written };
+                if !mount.is_copy() {
+                    self.oracle.moved += u64::from(used.moves > 1);
+                    self.oracle.returned += u64::from(there.is_some());
+                    self.oracle.restored += u64::from(matches!(used.from, Some(From::Snapshot(_))));
+                }
+                let directory = Directory { moves: used.moves, restored: files.clone(), files };
                 self.agents[agent].claims.insert(key.clone(), directory);
             }
-            let written = self.agents[agent].claims[&key].written.clone();
+            self.observe_directory(agent, attempt, mount)?;
+        }
+        Ok(None)
+    }
+
+    /// Records the files with which an attempt starts, and checks them if the directory is a home.
+    fn observe_directory(
+        &mut self,
+        agent: usize,
+        attempt: &AttemptId,
+        mount: &Mount,
+    ) -> Result<(), Violation> {
+        let used = &mount.used;
+        let files = self.agents[agent].claims[&mount.key()].files.clone();
+        if mount.is_copy() {
+            self.oracle.shared.owners.insert(used.owner.clone());
+        } else {
+            let writer_of = |path: &FilePath| match path {
+                FilePath::Own(writer) => Some(writer.clone()),
+                FilePath::Common(_) => None,
+            };
+            let written = files.keys().filter_map(writer_of).collect();
             self.sees_what_ended(agent, attempt, &used.name, &written)?;
             self.oracle.sees_what_runs_left(attempt, used, &written)?;
         }
-        Ok(None)
+        let observation = Observation {
+            identity: identity(attempt, used),
+            is_copy: mount.is_copy(),
+            snapshot: match &used.from {
+                Some(From::Snapshot(snapshot)) => Some(snapshot.clone()),
+                _ => None,
+            },
+            files,
+            saved: None,
+            has_run: false,
+            is_disturbed: false,
+        };
+        let claims = self.oracle.observations.entry(attempt.clone()).or_default();
+        claims.insert(short_name(&used.name).to_owned(), observation);
+        Ok(())
     }
 
     /// Checks that a claim contains the files of all attempts that have ended, according to the
@@ -118,54 +190,81 @@ impl World {
         Ok(())
     }
 
-    /// Records that a step of an attempt writes to its claims.
+    /// Lets a step of an attempt change the files of its claims.
     pub(super) fn write_claims(&mut self, agent: usize, attempt: &AttemptId) {
-        let Some(live) = self.agents[agent].live.get(attempt) else { return };
-        for used in live.uses.clone() {
-            let key = (used.owner.clone(), used.name.clone());
-            if let Some(directory) = self.agents[agent].claims.get_mut(&key) {
-                directory.written.insert(attempt.clone());
-                self.oracle.writes(attempt, &used);
-                self.oracle.wrote.insert((attempt.clone(), used.name));
+        let state = &mut self.agents[agent];
+        let Some(live) = state.live.get(attempt) else { return };
+        for mount in &live.mounts {
+            let Mount { used, access } = mount;
+            if let Some(observed) = self.oracle.observation_mut(attempt, &used.name) {
+                observed.has_run = true;
+            }
+            let directory = state.claims.get_mut(&mount.key());
+            let Some(directory) = directory.filter(|directory| directory.moves == used.moves)
+            else {
+                continue;
+            };
+            access.apply(attempt, &mut directory.files);
+            if access.writes() {
+                self.oracle.writes(attempt, used);
+                self.oracle.wrote.insert((attempt.clone(), used.name.clone()));
             }
         }
     }
 
-    /// Saves the claims of an attempt that has ended.
+    /// Saves the claims of an attempt that has ended: a home as a whole, and a copy as a layer.
     pub(super) fn save_claims(
         &mut self,
         agent: usize,
         attempt: &AttemptId,
-        uses: &[proto::ClaimUse],
+        mounts: &[Mount],
         outcome: &proto::ended::Outcome,
     ) -> Vec<proto::WorkspaceUse> {
         use proto::ended::Outcome;
-        let mut told = Vec::new();
+        let mut reports = Vec::new();
         let ran = matches!(outcome, Outcome::Ran(_) | Outcome::Stopped(_));
-        for used in uses.iter().filter(|used| ran && used.save) {
-            let key = (used.owner.clone(), used.name.clone());
-            let mut it = proto::WorkspaceUse { claim: used.name.clone(), ..Default::default() };
-            match self.agents[agent].claims.get(&key) {
-                Some(directory) if self.snapshots_are_there() => {
-                    let snapshot = format!("{:016x}", hash_of((attempt, &used.name)));
-                    let written = directory.written.clone();
-                    self.snapshots.insert(snapshot.clone(), written);
-                    it.saved = Some(proto::Transfer { snapshot, ..Default::default() });
+        for mount in mounts {
+            let Mount { used, access } = mount;
+            let directory = self.agents[agent].claims.get(&mount.key());
+            let directory = directory.filter(|directory| directory.moves == used.moves);
+            if let Some(observed) = self.oracle.observation_mut(attempt, &used.name) {
+                let mut files = observed.files.clone();
+                if observed.has_run {
+                    access.apply(attempt, &mut files);
                 }
-                _ => it.message = "the store is away".to_owned(),
+                observed.is_disturbed =
+                    directory.is_none_or(|directory| mount.is_copy() && directory.files != files);
             }
-            told.push(it);
+            if !ran || !used.save {
+                continue;
+            }
+            let mut report = proto::WorkspaceUse { claim: used.name.clone(), ..Default::default() };
+            match directory.filter(|_| self.snapshots_are_there()) {
+                Some(directory) => {
+                    let base = if mount.is_copy() { &directory.restored } else { &Files::new() };
+                    let snapshot = self.snapshots.save(base, &directory.files);
+                    if let Some(observed) = self.oracle.observation_mut(attempt, &used.name) {
+                        observed.saved = Some(snapshot.clone());
+                    }
+                    report.saved = Some(proto::Transfer { snapshot, ..Default::default() });
+                }
+                None => report.message = "the store is away".to_owned(),
+            }
+            reports.push(report);
         }
-        told
+        reports
     }
 
-    /// Cancels all runs that wait for permanently lost files, after all faults were repaired.
+    /// Cancels all runs that wait for files that no suitable agent can get, after all faults were
+    /// repaired.
     pub fn cancel_what_is_lost(&mut self) {
         use tenon_engine::command::CancelMode;
         use tenon_engine::work::Work;
         let leader = self.leader().and_then(|life| self.machines.get(&life.0)?.running.as_ref());
         let Some(leader) = leader else { return };
         let gone = |name: &str| self.agents.iter().any(|it| it.is_gone && it.name == name);
+        let is_old =
+            |name: &str| self.agents.iter().any(|agent| agent.is_old && agent.name == name);
         let engine = leader.coordinator.replica().engine();
         let unsaved = engine.claim_locations().filter_map(|(id, seat)| Some((id, seat?)));
         let unsaved = unsaved.filter(|(_, seat)| seat.unsaved && !seat.used);
@@ -179,7 +278,9 @@ impl World {
                     let own = own.filter(|_| requirements.unsaved);
                     let shared = requirements.shared.values().filter_map(|id| unsaved.get(id));
                     let homes: BTreeSet<&String> = own.chain(shared).collect();
-                    let is_lost = homes.len() > 1 || homes.iter().any(|home| gone(home));
+                    let is_unusable =
+                        |home: &&String| gone(home) || (requirements.saves_layers && is_old(home));
+                    let is_lost = homes.len() > 1 || homes.iter().any(is_unusable);
                     is_lost.then_some(attempt.run)
                 }
                 _ => None,

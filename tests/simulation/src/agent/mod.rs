@@ -19,6 +19,7 @@ use tenon_proto::agent::v1 as proto;
 use tenon_proto::agent::v1::report::What;
 use tenon_replica::SessionId;
 
+pub use self::claims::Mount;
 use crate::oracle::Violation;
 use crate::queue::{MS, Micros, SECOND};
 use crate::settings::clock_rate;
@@ -33,6 +34,8 @@ pub struct Agent {
     rate: u64,
     /// Whether the agent kills its attempts at the end of the lease, instead of freezing them.
     kills: bool,
+    /// Whether the agent has protocol 2, and therefore treats copies like homes.
+    is_old: bool,
     /// The number of times that the agent's process was started.
     pub life: u64,
     pub is_on: bool,
@@ -98,7 +101,7 @@ struct Live {
     left: VecDeque<String>,
     stopping: bool,
     frozen: bool,
-    uses: Vec<proto::ClaimUse>,
+    mounts: Vec<Mount>,
 }
 
 enum Act {
@@ -110,12 +113,13 @@ enum Act {
 
 impl Agent {
     /// Creates an agent that is not running yet.
-    pub fn new(index: usize, random: &mut Random) -> Agent {
+    pub fn new(index: usize, is_old: bool, random: &mut Random) -> Agent {
         Agent {
             name: format!("agent-{index}"),
             slots: 1 + random.below(4) as u32,
             rate: clock_rate(random),
             kills: random.one_in(4),
+            is_old,
             life: 0,
             is_on: false,
             is_gone: false,
@@ -164,7 +168,7 @@ impl Agent {
             running: self.live.keys().map(to_wire).collect(),
             incarnation: format!("spool-{:06}", self.spool),
             runs: self.runs.iter().cloned().collect(),
-            protocol: 2,
+            protocol: if self.is_old { 2 } else { 3 },
             said_at_ms: now / MS,
             ..proto::Hello::default()
         }
