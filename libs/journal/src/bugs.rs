@@ -43,11 +43,17 @@ pub enum Bug {
     CacheFailedTask,
     /// A pull request updates the cached directories of the main branch.
     ShareCacheScope,
+    /// A task gets a copy of a claim that still contains the changes of an earlier task.
+    ReuseChangedCopy,
+    /// The result of a merge is its base, without the changes of its layers.
+    DropMergedLayers,
+    /// A merge does not report its conflicts.
+    IgnoreConflict,
 }
 
 impl Bug {
     /// All deliberate bugs.
-    pub const ALL: [Bug; 17] = [
+    pub const ALL: [Bug; 20] = [
         Bug::SkipLogSync,
         Bug::SkipStateSync,
         Bug::ForgetVote,
@@ -65,6 +71,9 @@ impl Bug {
         Bug::IgnoreOrigin,
         Bug::CacheFailedTask,
         Bug::ShareCacheScope,
+        Bug::ReuseChangedCopy,
+        Bug::DropMergedLayers,
+        Bug::IgnoreConflict,
     ];
 }
 

@@ -11,8 +11,11 @@ const SEEDS: u64 = 1000;
 /// Returns the seed with which the search begins. An outdated value only makes the test slower.
 fn last_successful_seed(bug: Bug) -> u64 {
     match bug {
-        Bug::TrustKillResponse => 41,
-        Bug::StaleWorkspace | Bug::OldSnapshot => 9,
+        Bug::OldSnapshot => 7,
+        Bug::ShareCacheScope => 15,
+        Bug::TrustKillResponse => 17,
+        Bug::StaleWorkspace => 46,
+        Bug::TrustWallClock => 74,
         _ => 0,
     }
 }
@@ -113,4 +116,19 @@ fn caching_the_directories_of_a_failed_task_is_caught() {
 #[test]
 fn a_pull_request_that_saves_directories_for_the_main_branch_is_caught() {
     is_caught(Bug::ShareCacheScope);
+}
+
+#[test]
+fn a_changed_copy_that_is_reused_is_caught() {
+    is_caught(Bug::ReuseChangedCopy);
+}
+
+#[test]
+fn a_merge_that_drops_its_layers_is_caught() {
+    is_caught(Bug::DropMergedLayers);
+}
+
+#[test]
+fn a_conflict_that_is_ignored_is_caught() {
+    is_caught(Bug::IgnoreConflict);
 }

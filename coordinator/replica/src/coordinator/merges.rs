@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tenon_engine::claims::{MergeId, MergeOutcome};
+use tenon_journal::bugs::{self, Bug};
 use tenon_tekton::budget::Budget;
 use tokio::sync::Notify;
 
@@ -31,6 +32,10 @@ impl Coordinator {
     pub fn complete_merge(&self, id: MergeId, mut outcome: MergeOutcome) -> Option<CompleteMerge> {
         let texts = match &mut outcome {
             MergeOutcome::Merged(files) => {
+                if bugs::is_on(Bug::DropMergedLayers) {
+                    files.snapshot = self.replica.engine().merge_job(&id)?.base;
+                }
+                files.conflicts.take_if(|_| bugs::is_on(Bug::IgnoreConflict));
                 let conflicts = files.conflicts.iter_mut().chain(&mut files.cache_conflicts);
                 conflicts.map(|conflicts| &mut conflicts.path).collect()
             }

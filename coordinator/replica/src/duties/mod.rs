@@ -37,7 +37,7 @@ use tenon_engine::report::Outcome;
 use tenon_engine::work::Work;
 use tenon_engine::{AttemptId, Engine, Report, RunId};
 use tenon_intake::RunMaterials;
-use tenon_journal::bugs;
+use tenon_journal::bugs::{self, Bug};
 use tenon_proto::agent::v1::claim_use::{From, Kind};
 use tenon_proto::agent::v1::coordinator_message::Message;
 use tenon_proto::agent::v1::{
@@ -547,9 +547,9 @@ impl LeaderDuties {
         let is_copy = |used: &ClaimUse| used.kind == DirectoryKind::Copy;
         let counted =
             uses.iter().filter(|used| is_copy(used) || (!self.any_agent && used.moves > 0));
-        let moves = |used: &ClaimUse| match bugs::is_on(bugs::Bug::StaleWorkspace) {
-            true => 1,
-            false => used.moves,
+        let moves = |used: &ClaimUse| {
+            let bug = if is_copy(used) { Bug::ReuseChangedCopy } else { Bug::StaleWorkspace };
+            if bugs::is_on(bug) { 1 } else { used.moves }
         };
         counted
             .map(|used| tenon_proto::agent::v1::ClaimUse {

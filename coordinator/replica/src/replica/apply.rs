@@ -169,7 +169,8 @@ impl Replica {
         for used in workspaces {
             let is_it = |name: &str| name.rsplit('/').next() == Some(used.claim.as_str());
             let claim = self.engine.claims(run).find(|(name, _)| is_it(name));
-            let old = claim.and_then(|(_, claim)| claim.snapshot());
+            let home = claim.filter(|(_, claim)| !claim.is_separate());
+            let old = home.and_then(|(_, claim)| claim.snapshot());
             if let (Some(old), Some(saved)) = (old, &mut used.saved) {
                 old.clone_into(&mut saved.snapshot);
             }
