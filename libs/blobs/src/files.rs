@@ -223,8 +223,16 @@ impl<'a> ContentReader<'a> {
 
     /// Returns the content of a file as a stream. A missing or damaged chunk causes an I/O error.
     pub fn read<'r>(&'r mut self, file: &'r SnapshotFile) -> impl Read + use<'r, 'a> {
-        self.snapshot = Some(file.snapshot);
-        FileContent { reader: self, segments: &file.segments, zeros: 0, piece: Cursor::default() }
+        self.read_segments(file.snapshot, &file.segments)
+    }
+
+    pub(crate) fn read_segments<'r>(
+        &'r mut self,
+        snapshot: SnapshotId,
+        segments: &'r [Segment],
+    ) -> impl Read + use<'r, 'a> {
+        self.snapshot = Some(snapshot);
+        FileContent { reader: self, segments, zeros: 0, piece: Cursor::default() }
     }
 
     /// Returns `length` bytes of a chunk, starting at `offset`. `next` contains the segments that

@@ -166,16 +166,39 @@ fn caches_pass_on_their_files_except_those_that_differ() {
 }
 
 #[test]
-fn a_refreshed_index_of_git_gives_way_to_staged_changes() {
-    let mut project = Project::new("mkdir -p .git/objects; echo 0 >.git/index");
-    project.task(&[], "echo refreshed >.git/index");
-    project.task(&[], "echo again >.git/index");
-    assert_eq!(project.read("cat .git/index"), "refreshed");
-    project.task(&[], "echo staged >.git/index; touch .git/objects/a");
-    project.task(&[2], "echo staged and refreshed >.git/index");
-    assert_eq!(project.read("cat .git/index"), "staged and refreshed");
-    project.task(&[], "echo other >.git/index; touch .git/objects/b");
-    assert_eq!(project.conflicts(), [".git/index [3, 4]"]);
+fn an_index_of_git_only_changes_if_it_stages_other_files() {
+    for (format, version) in [("sha1", 2), ("sha1", 4), ("sha256", 2)] {
+        let mut project = Project::new(&format!(
+            "git init -q --object-format={format}; echo 1 >f; echo 2 >key; touch -d 2001-01-01 f key; \
+             git add .; git update-index --index-version {version}"
+        ));
+        for _ in 0..2 {
+            project.task(
+                &[],
+                "git config user.name ci; git update-index --really-refresh --force-write-index",
+            );
+        }
+        assert_eq!(project.conflicts(), [""; 0]);
+        project.task(&[], "git update-index --force-remove key");
+        assert_eq!(project.read("git ls-files"), "f");
+        project.task(&[], "git update-index --chmod=+x f");
+        assert_eq!(project.conflicts(), [".git/index [2, 3]"]);
+    }
+}
+
+#[test]
+fn hard_links_are_added_and_separated_like_in_one_directory() {
+    let mut project =
+        Project::new("for f in a c e g; do echo $f >$f; done; ln a b; ln c d; ln g h");
+    let scripts = [
+        "cp -p b t; mv t b; chmod 755 b; cp -p c t; mv t c; chmod 600 c; ln e f; cp -p g t; mv t g",
+        "echo more >>g; ln e third",
+        "chmod 600 f; rm e",
+    ];
+    for (count, script) in scripts.into_iter().enumerate() {
+        let copy = project.task(&Vec::from_iter(0..count), script);
+        assert_same(&list_tree(&copy), &list_tree(&project.restore_all()));
+    }
 }
 
 #[test]

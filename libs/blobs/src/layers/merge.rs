@@ -59,8 +59,8 @@ pub fn merge(
     let mut changes = BTreeMap::new();
     for (layer, id) in layers.iter().enumerate() {
         let mut reader = TreeReader::new(*id, store, &budget)?;
-        while let Some(entry) = reader.next()? {
-            budget.charge(&entry)?;
+        while let Some(mut entry) = reader.next()? {
+            share_or_charge(&changes, &mut entry, &budget)?;
             add_change(&mut changes, layer, entry, follows);
         }
     }
@@ -104,40 +104,41 @@ pub fn merge(
 /// The changes of all layers to one path.
 #[derive(Default)]
 struct Change {
-    content: Register<NewContent>,
-    permissions: Register<NewPermissions>,
+    /// `None` is the removal of the entry.
+    content: Register<Option<Content>>,
+    mode: Register<u16>,
+    /// Only the owner and the attributes count. They depend on the users of a task, and never conflict.
+    owner: Register<Meta>,
     time: Register<(i64, u32)>,
     /// The layers that have removed a directory with this path.
     cleared_by: Vec<usize>,
 }
 
-struct NewContent {
-    /// `None` if the entry was removed.
-    content: Option<Content>,
-    is_weak: bool,
-}
-
-struct NewPermissions {
-    meta: Meta,
-    /// Whether the entry was written too. Its owner then only depends on the user of the writer.
-    is_written: bool,
-}
-
-impl NewPermissions {
-    fn agrees_with(&self, other: &NewPermissions) -> bool {
-        let (own, others) = (&self.meta, &other.meta);
-        let is_same_owner =
-            (own.uid, own.gid, &own.xattrs) == (others.uid, others.gid, &others.xattrs);
-        own.mode == others.mode && (is_same_owner || self.is_written || other.is_written)
-    }
-}
-
 impl Change {
     fn clear(&mut self, layer: usize, follows: Follows<'_>) {
         self.content.clear(layer, follows);
-        self.permissions.clear(layer, follows);
+        self.mode.clear(layer, follows);
+        self.owner.clear(layer, follows);
         self.time.clear(layer, follows);
     }
+}
+
+/// Counts the memory of an entry. The rows of a matrix often write the same files, which share it.
+fn share_or_charge(
+    changes: &BTreeMap<TreePath, Change>,
+    entry: &mut Entry,
+    budget: &EntryBudget,
+) -> Result<()> {
+    let earlier =
+        changes.get(&entry.path).and_then(|change| change.content.iter().next()?.1.as_ref());
+    match (earlier.filter(|earlier| **earlier == entry.content), &mut entry.content) {
+        (Some(Content::File { segments: shared, .. }), Content::File { segments, .. }) => {
+            segments.clone_from(shared)
+        }
+        (Some(Content::Directory), _) => {}
+        _ => return budget.charge(entry),
+    }
+    budget.charge_repetition(&entry.meta)
 }
 
 fn add_change(
@@ -154,18 +155,17 @@ fn add_change(
     change.cleared_by.extend(marks.has(Marks::CLEARED).then_some(layer));
     if marks.has(Marks::REMOVED) {
         change.clear(layer, follows);
-        return change.content.write(layer, NewContent { content: None, is_weak: false }, follows);
+        return change.content.write(layer, None, follows);
     }
-    let is_written = !marks.has(Marks::SAME_CONTENT);
-    if is_written {
-        let replaces_strong =
-            change.content.iter().any(|(earlier, new)| !new.is_weak && follows(layer, earlier));
-        let is_weak = marks.has(Marks::WEAK) && !replaces_strong;
-        change.content.write(layer, NewContent { content: Some(content), is_weak }, follows);
+    if !marks.has(Marks::SAME_CONTENT) {
+        change.content.write(layer, Some(content), follows);
     }
     change.time.write(layer, meta.mtime, follows);
-    if !marks.has(Marks::SAME_PERMISSIONS) {
-        change.permissions.write(layer, NewPermissions { meta, is_written }, follows);
+    if !marks.has(Marks::SAME_MODE) {
+        change.mode.write(layer, meta.mode, follows);
+    }
+    if !marks.has(Marks::SAME_OWNER) {
+        change.owner.write(layer, meta, follows);
     }
 }
 
@@ -224,24 +224,23 @@ impl Resolver<'_> {
     fn combine(
         &self,
         mut before: Option<Entry>,
-        Change { mut content, permissions, time, .. }: Change,
+        Change { content, mode, owner, time, .. }: Change,
     ) -> std::result::Result<Option<(Meta, Content)>, [usize; 2]> {
         for &clearer in self.ancestors.iter().flat_map(|ancestor| &ancestor.cleared_by) {
             before = None;
-            let mut writers = content.iter().filter(|(_, new)| new.content.is_some());
+            let mut writers = content.iter().filter(|(_, new)| new.is_some());
             if let Some((writer, _)) = writers.find(|(writer, _)| !(self.follows)(*writer, clearer))
             {
                 return Err([clearer.min(writer), clearer.max(writer)]);
             }
         }
-        if content.iter().any(|(_, new)| !new.is_weak) {
-            content.retain(|new| !new.is_weak);
-        }
-        let content = content.resolve(|one, other| one.is_weak || one.content == other.content)?;
         let (original_meta, original) = before.map(|entry| (entry.meta, entry.content)).unzip();
-        let Some(content) = content.map_or(original, |new| new.content) else { return Ok(None) };
-        let permissions = permissions.resolve(NewPermissions::agrees_with)?;
-        let mut meta = permissions.map(|new| new.meta).or(original_meta).unwrap_or_default();
+        let Some(content) = content.resolve()?.unwrap_or(original) else { return Ok(None) };
+        let mut meta = original_meta.unwrap_or_default();
+        if let Some((_, new)) = owner.iter().next() {
+            (meta.uid, meta.gid, meta.xattrs) = (new.uid, new.gid, new.xattrs.clone());
+        }
+        meta.mode = mode.resolve()?.unwrap_or(meta.mode);
         meta.mtime = time.iter().map(|(_, time)| *time).max().unwrap_or(meta.mtime);
         Ok(Some((meta, content)))
     }

@@ -1,12 +1,13 @@
 //! Layers, which let several copies of a directory be changed independently and merged afterwards.
 //!
 //! A *layer* is a snapshot that contains only the changes of one copy ([`save_layer`]). The content,
-//! the permissions and the time of an entry change separately. An attribute with a reserved name
+//! the mode, the owner and the time of an entry change separately. An attribute with a reserved name
 //! says which of them a layer has changed, or that it has removed the entry. A layer for a directory
 //! that started empty has no such attributes, and is therefore an ordinary snapshot too.
 //!
 //! [`merge`] applies layers to a snapshot. It reads only manifests.
 
+mod git_index;
 mod merge;
 mod register;
 mod save;
@@ -28,14 +29,14 @@ struct Marks(u8);
 impl Marks {
     /// The content is unchanged, and the layer does not contain it.
     const SAME_CONTENT: Marks = Marks(1);
-    /// The mode, the owner and the attributes are unchanged.
-    const SAME_PERMISSIONS: Marks = Marks(2);
+    /// The mode is unchanged.
+    const SAME_MODE: Marks = Marks(2);
     /// The entry no longer exists.
     const REMOVED: Marks = Marks(4);
     /// The entry was a directory, and its whole content no longer exists.
     const CLEARED: Marks = Marks(8);
-    /// Any independent change of the entry may replace this one.
-    const WEAK: Marks = Marks(16);
+    /// The owner and the attributes are unchanged.
+    const SAME_OWNER: Marks = Marks(16);
 
     fn has(self, mark: Marks) -> bool {
         self.0 & mark.0 != 0

@@ -28,19 +28,18 @@ impl<T> Register<T> {
         self.0.retain(|(earlier, _)| !follows(layer, *earlier));
     }
 
-    pub fn retain(&mut self, keep: impl Fn(&T) -> bool) {
-        self.0.retain(|(_, value)| keep(value));
-    }
-
     pub fn iter(&self) -> impl Iterator<Item = (usize, &T)> {
         self.0.iter().map(|(layer, value)| (*layer, value))
     }
 
     /// Returns the value on which all layers agree, or two layers that disagree.
-    pub fn resolve(self, agree: impl Fn(&T, &T) -> bool) -> Result<Option<T>, [usize; 2]> {
+    pub fn resolve(self) -> Result<Option<T>, [usize; 2]>
+    where
+        T: PartialEq,
+    {
         let mut values = self.0.into_iter();
         let Some((layer, first)) = values.next() else { return Ok(None) };
-        match values.find(|(_, other)| !agree(&first, other)) {
+        match values.find(|(_, other)| *other != first) {
             Some((other, _)) => Err([layer, other]),
             None => Ok(Some(first)),
         }

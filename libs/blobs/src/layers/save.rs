@@ -1,11 +1,14 @@
 //! Saves the changes of a directory as a layer, in three steps: hash the changed files, compare the
 //! result with the original snapshot, and store the files whose content differs.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 
+use tenon_confined::ConfinedDir;
+
 use super::Marks;
+use super::git_index::IndexComparison;
 use super::tree::{Content, Entry, EntryBudget, TreePath, TreeReader, TreeWriter};
 use crate::inventory::DiscardingStore;
 use crate::manifest::Meta;
@@ -42,11 +45,18 @@ pub fn save_layer(
     let hashing = Options { progress: Default::default(), ..options.clone() };
     let whole = save(dir, &DiscardingStore, previous, &hashing)?;
     check_readable(dir, &whole)?;
-    let budget = EntryBudget::default();
-    let before = TreeReader::new(start, store, &budget)?;
-    let after = TreeReader::new(whole.id, &whole.description, &budget)?;
-    let mut changes = compare(before, after, options, &budget)?;
-    weaken_refreshed_git_indexes(&mut changes);
+    let read_both = |budget| -> Result<_> {
+        Ok((
+            TreeReader::new(start, store, budget)?,
+            TreeReader::new(whole.id, &whole.description, budget)?,
+        ))
+    };
+    let (links_budget, budget) = Default::default();
+    let relinked =
+        read_both(&links_budget).and_then(|(before, after)| find_relinked(before, after))?;
+    let directory = &ConfinedDir::open(dir).map_err(Error::io("open", dir))?;
+    let indexes = IndexComparison { directory, start, store };
+    let mut changes = compare(read_both(&budget)?, &relinked, &indexes, options)?;
     store_content(dir, &mut changes, store, options)?;
     let layer = TreeWriter::write(|writer| {
         changes.into_values().try_for_each(|(mut entry, marks)| {
@@ -66,7 +76,7 @@ pub fn save_layer(
 
 /// Fails if a save has skipped an entry that later tasks may need.
 fn check_readable(dir: &Path, saved: &SaveResult) -> Result<()> {
-    let confined = tenon_confined::ConfinedDir::open(dir).map_err(Error::io("open", dir))?;
+    let confined = ConfinedDir::open(dir).map_err(Error::io("open", dir))?;
     let is_cache = |directory: &Path| confined.metadata(directory.join("CACHEDIR.TAG")).is_ok();
     match saved.unreadable.iter().find(|path| !path.ancestors().skip(1).any(is_cache)) {
         Some(path) => Err(Error::io("read", path)(rustix::io::Errno::ACCESS)),
@@ -76,10 +86,10 @@ fn check_readable(dir: &Path, saved: &SaveResult) -> Result<()> {
 
 /// Returns the entries that differ, with the directories that contain them.
 fn compare(
-    mut before: TreeReader<'_>,
-    mut after: TreeReader<'_>,
+    (mut before, mut after): (TreeReader<'_>, TreeReader<'_>),
+    relinked: &HashSet<TreePath>,
+    indexes: &IndexComparison<'_>,
     options: &Options,
-    budget: &EntryBudget,
 ) -> Result<Changes> {
     let (mut changes, mut cost) = (Changes::new(), SearchCost::default());
     // The directories that contain the current path, and are not in the layer yet.
@@ -103,7 +113,12 @@ fn compare(
         }
         while unchanged.pop_if(|(directory, _)| !directory.path.contains(&path)).is_some() {}
         let (entry, marks, is_changed) = match (was, is) {
-            (Some(was), Some(is)) => compare_entries(&was, is),
+            (Some(was), Some(is))
+                if was.content != is.content && indexes.is_only_refreshed(&was)? =>
+            {
+                continue;
+            }
+            (Some(was), Some(is)) => compare_entries(&was, is, relinked.contains(&path)),
             (None, Some(is)) => (is, Marks::default(), true),
             (Some(was), None) if !is_left_out(&was, options, &mut cost) => {
                 let marks = Marks::REMOVED.with_if(Marks::CLEARED, was.content.is_directory());
@@ -114,7 +129,7 @@ fn compare(
         // A snapshot needs a root, even if nothing has changed.
         if is_changed || path == TreePath::default() {
             for (entry, marks) in unchanged.drain(..).chain([(entry, marks)]) {
-                budget.charge(&entry)?;
+                after.charge(&entry)?;
                 changes.insert(entry.path.clone(), (entry, marks));
             }
         } else if is_directory {
@@ -125,18 +140,21 @@ fn compare(
 }
 
 /// Returns the entry for the layer with its marks, and whether anything has changed.
-fn compare_entries(was: &Entry, mut is: Entry) -> (Entry, Marks, bool) {
-    let is_same_content = was.content == is.content;
+fn compare_entries(was: &Entry, mut is: Entry, is_relinked: bool) -> (Entry, Marks, bool) {
+    let is_same_content = was.content == is.content && !is_relinked;
+    // All paths of a linked file have the same marks, so it counts as new.
+    let is_new = !is_same_content && matches!(is.content, Content::File { inode: Some(_), .. });
+    let (old, new, is_same_kind) =
+        (&was.meta, &is.meta, was.content.has_kind_of(&is.content) && !is_new);
+    let is_same_mode = is_same_kind && old.mode == new.mode;
     // Only root can restore owners and all attributes.
-    let (old, new) = (&was.meta, &is.meta);
-    let is_same_owner = (old.uid, old.gid, &old.xattrs) == (new.uid, new.gid, &new.xattrs);
-    let is_same_permissions = was.content.has_kind_of(&is.content)
-        && old.mode == new.mode
-        && (is_same_owner || !sys::is_root());
-    let is_changed = !is_same_content || !is_same_permissions || old.mtime != new.mtime;
+    let is_same_owner = is_same_kind
+        && ((old.uid, old.gid, &old.xattrs) == (new.uid, new.gid, &new.xattrs) || !sys::is_root());
+    let is_changed = !is_same_content || !is_same_mode || !is_same_owner || old.mtime != new.mtime;
     let marks = Marks::default()
         .with_if(Marks::SAME_CONTENT, is_same_content)
-        .with_if(Marks::SAME_PERMISSIONS, is_same_permissions)
+        .with_if(Marks::SAME_MODE, is_same_mode)
+        .with_if(Marks::SAME_OWNER, is_same_owner)
         .with_if(Marks::CLEARED, was.content.is_directory() && !is.content.is_directory());
     if is_same_content && !is.content.is_directory() {
         is.content = Content::Fifo;
@@ -151,20 +169,22 @@ fn is_left_out(entry: &Entry, options: &Options, cost: &mut SearchCost) -> bool 
     is_ignored == Some(true) || (matches!(entry.content, Content::Device { .. }) && !sys::is_root())
 }
 
-/// Marks each index of Git as weak unless another file of its repository has changed too. Commands
-/// such as `git status` rewrite the index in every new copy, because it contains inode numbers.
-fn weaken_refreshed_git_indexes(changes: &mut Changes) {
-    let is_index =
-        |path: &&TreePath| path.name() == b"index" && path.names().any(|name| name == b".git");
-    let is_refreshed = |index: &&TreePath| {
-        let mut others = changes.range(index.parent().unwrap_or_default().inside());
-        others.all(|(path, (_, marks))| is_index(&path) || marks.has(Marks::SAME_CONTENT))
-    };
-    let refreshed: Vec<TreePath> =
-        changes.keys().filter(is_index).filter(is_refreshed).cloned().collect();
-    for index in refreshed {
-        changes.entry(index).and_modify(|(_, marks)| *marks = marks.with_if(Marks::WEAK, true));
+/// Returns the paths that are hard links to other paths than before. A layer contains all of them.
+fn find_relinked(before: TreeReader<'_>, after: TreeReader<'_>) -> Result<HashSet<TreePath>> {
+    let (before, after) = (find_links(before)?, find_links(after)?);
+    Ok(before.symmetric_difference(&after).flatten().cloned().collect())
+}
+
+/// Returns the paths of each file that has several.
+fn find_links(mut reader: TreeReader<'_>) -> Result<HashSet<Vec<TreePath>>> {
+    let mut groups: HashMap<_, Vec<TreePath>> = HashMap::new();
+    while let Some(entry) = reader.next()? {
+        if let Content::File { inode: Some(inode), .. } = entry.content {
+            reader.charge(&entry)?;
+            groups.entry(inode).or_default().push(entry.path);
+        }
     }
+    Ok(groups.into_values().filter(|paths| paths.len() > 1).collect())
 }
 
 /// Stores the files of a layer, and lets its entries refer to the stored chunks.

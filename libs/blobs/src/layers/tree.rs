@@ -15,6 +15,8 @@ use crate::{ChunkId, ChunkStore, Description, Result, SnapshotId};
 const MAX_MEMORY: Limit = Limit::bytes("the memory for merging the changes of tasks", 512 << 20);
 /// The estimated memory in bytes of an entry, without its path and its variable parts.
 const ENTRY_BYTES: usize = 600;
+/// The same for an entry that an earlier layer has too.
+const REPETITION_BYTES: usize = 200;
 /// The estimated memory in bytes of a segment or an attribute, without its texts.
 const PART_BYTES: usize = 128;
 
@@ -126,16 +128,25 @@ impl Default for EntryBudget {
 }
 
 impl EntryBudget {
+    /// Counts an entry that shares its path and its content with an earlier one.
+    pub fn charge_repetition(&self, meta: &Meta) -> Result<()> {
+        Ok(self.0.charge(REPETITION_BYTES + attribute_bytes(meta))?)
+    }
+
     pub fn charge(&self, entry: &Entry) -> Result<()> {
-        let attributes = entry.meta.xattrs.iter();
-        let attributes = attributes.map(|(name, value)| PART_BYTES + name.len() + value.len());
         let content = match &entry.content {
             Content::File { segments, .. } => segments.len() * PART_BYTES,
             Content::Symlink(target) => target.len(),
             _ => 0,
         };
-        Ok(self.0.charge(ENTRY_BYTES + entry.path.0.len() + attributes.sum::<usize>() + content)?)
+        Ok(self
+            .0
+            .charge(ENTRY_BYTES + entry.path.0.len() + attribute_bytes(&entry.meta) + content)?)
     }
+}
+
+fn attribute_bytes(meta: &Meta) -> usize {
+    meta.xattrs.iter().map(|(name, value)| PART_BYTES + name.len() + value.len()).sum()
 }
 
 /// Reads the entries of a snapshot in order. Each hard link becomes a whole file.
@@ -155,6 +166,11 @@ impl<'a> TreeReader<'a> {
     ) -> Result<TreeReader<'a>> {
         let manifest = ManifestReader::new(id, store)?;
         Ok(TreeReader { id, manifest, directory: TreePath::default(), linked: Vec::new(), budget })
+    }
+
+    /// Counts an entry that the caller keeps.
+    pub fn charge(&self, entry: &Entry) -> Result<()> {
+        self.budget.charge(entry)
     }
 
     pub fn next(&mut self) -> Result<Option<Entry>> {
@@ -216,7 +232,8 @@ impl<'a> TreeReader<'a> {
 pub(super) struct TreeWriter<'a> {
     manifest: ManifestWriter<'a>,
     depth: usize,
-    inodes: HashMap<(SnapshotId, usize), u64>,
+    /// The number and the metadata of the first entry of each linked file.
+    inodes: HashMap<(SnapshotId, usize), (u64, Meta)>,
     bytes: u64,
 }
 
@@ -274,11 +291,14 @@ impl TreeWriter<'_> {
         segments: &[Segment],
         inode: Option<(SnapshotId, usize)>,
     ) -> Result<()> {
+        let first = inode.and_then(|inode| self.inodes.get(&inode));
+        // If only one of the paths has got other metadata, it becomes a file of its own.
+        if let Some(&(to, _)) = first.filter(|(_, of_first)| *of_first == meta) {
+            return self.manifest.push(&Record::Link { name, to });
+        }
+        let inode = inode.filter(|_| first.is_none());
         if let Some(inode) = inode {
-            if let Some(&to) = self.inodes.get(&inode) {
-                return self.manifest.push(&Record::Link { name, to });
-            }
-            self.inodes.insert(inode, self.inodes.len() as u64);
+            self.inodes.insert(inode, (self.inodes.len() as u64, meta.clone()));
         }
         let size = segments.iter().map(Segment::length).sum();
         self.manifest.push(&Record::File { name, meta, size, linked: inode.is_some() })?;
