@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tenon_common::ended_run::task_runs;
 use tenon_engine::task_cache::HIDDEN_SECRET_MARK;
-use tenon_engine::{RunId, Submission, VerifiedOrigin};
+use tenon_engine::{Rerun, RunId, VerifiedOrigin};
 use tenon_fault::{Fault, Result};
 use tenon_intake::{GIT_SECRET_NAME, RunMaterials};
 use tenon_replica::event_log::DocumentKind;
@@ -27,6 +27,9 @@ use crate::trace_export::span_source::replay_run;
 
 /// The maximum length of a chain of reruns that is examined.
 const MAX_RERUNS: usize = 32;
+
+/// The name of a claim, and the ID of one of its snapshots or layers.
+type ClaimSnapshot = (String, String);
 
 /// The credentials of a run that submitters must not get.
 struct GuardedCredentials {
@@ -113,10 +116,10 @@ pub(crate) fn has_id_token(pod: &Pod) -> bool {
 }
 
 /// Returns whether these claims all belong to the run, and not, for example, to its parent.
-fn is_only_own(record: &RunRecord, snapshots: &BTreeMap<String, String>) -> bool {
+fn is_only_own(record: &RunRecord, snapshots: &[ClaimSnapshot]) -> bool {
     let own = record.homes.keys().filter_map(|key| Some(key.split_once('/')?.1));
     let own: BTreeSet<&str> = own.collect();
-    snapshots.keys().all(|name| own.contains(name.as_str()))
+    snapshots.iter().all(|(name, _)| own.contains(name.as_str()))
 }
 
 /// Returns the name of a custom task that could pass one of these claims to a child run.
@@ -130,16 +133,13 @@ fn find_custom_run<'a>(objects: &'a [Object], claims: &BTreeSet<String>) -> Opti
 }
 
 /// Returns the snapshots that a rerun has taken from the earlier run for these claims.
-fn inherited_snapshots(
-    submission: &Submission,
-    claims: &BTreeSet<String>,
-) -> BTreeMap<String, String> {
-    let homes = submission.rerun.iter().flat_map(|rerun| &rerun.claims).flat_map(|it| &it.homes);
+fn inherited_snapshots(rerun: Option<&Rerun>, claims: &BTreeSet<String>) -> Vec<ClaimSnapshot> {
+    let homes = rerun.into_iter().flat_map(|rerun| &rerun.claims).flat_map(|it| &it.homes);
     let inherited = homes.filter_map(|(key, claim)| {
         let name = claims.get(key.split_once('/')?.1)?;
-        Some((name.clone(), claim.snapshots().next()?.to_owned()))
+        Some(claim.snapshots().map(|snapshot| (name.clone(), snapshot.to_owned())))
     });
-    inherited.collect()
+    inherited.flatten().collect()
 }
 
 impl Handle {
@@ -148,8 +148,9 @@ impl Handle {
     pub(crate) fn find_written_credentials(
         &self,
         run: RunId,
-        mut snapshots: BTreeMap<String, String>,
+        snapshots: BTreeMap<String, String>,
     ) -> Result<Option<String>> {
+        let mut snapshots = Vec::from_iter(snapshots);
         let (mut submission, mut materials, mut record) = self.submission(run)?;
         for _ in 0..MAX_RERUNS {
             let origin = trusted_origin(&submission, &materials, &record);
@@ -171,7 +172,7 @@ impl Handle {
                 let spec = task_run.status.as_ref()?.task_spec.as_ref()?;
                 Some((task_run, plan_pod(task_run, spec, &submission).ok()?))
             });
-            let mut sources = snapshots.into_keys().collect();
+            let mut sources = snapshots.into_iter().map(|(name, _)| name).collect();
             if let Some(why) = guarded.find_writer(tasks.collect(), &mut sources)? {
                 return Ok(Some(why));
             }
@@ -180,7 +181,7 @@ impl Handle {
                     "CustomRun {name} could have started a run that wrote credentials to the files"
                 )));
             }
-            snapshots = inherited_snapshots(&submission, &sources);
+            snapshots = inherited_snapshots(submission.rerun.as_ref(), &sources);
             let rerun = submission.rerun.as_ref().filter(|_| !snapshots.is_empty());
             let Some(earlier) = rerun.map(|rerun| rerun.of) else { return Ok(None) };
             if member.index.get(earlier)?.is_none() {
@@ -195,9 +196,9 @@ impl Handle {
     fn find_later_task_runs(
         &self,
         run: RunId,
-        snapshots: &BTreeMap<String, String>,
+        snapshots: &[ClaimSnapshot],
     ) -> Result<BTreeSet<String>> {
-        let mut missing: BTreeSet<&str> = snapshots.values().map(String::as_str).collect();
+        let mut missing: BTreeSet<&str> = snapshots.iter().map(|(_, id)| id.as_str()).collect();
         let mut is_later = BTreeMap::new();
         replay_run(&self.events(), run, u64::MAX, &mut |event| {
             if let Some(task_run) = &event.task_run {
@@ -260,6 +261,24 @@ mod tests {
         assert!(find("login").unwrap().contains("the Secret key"));
         assert!(find("copy").unwrap().contains("the Secret key"));
         assert!(find("cloud").unwrap().contains("an ID token"));
+    }
+
+    #[test]
+    fn a_rerun_inherits_all_layers_of_a_separate_workspace() {
+        let layer = |id| {
+            let writer =
+                json!({"run": "01MARJSXWZ63ZEQJB6JJJGASQQ", "task": id, "taskRun": id, "name": id});
+            json!({"writer": writer, "snapshot": id, "bytes": 0, "seen": []})
+        };
+        let history =
+            json!({"layers": [layer("checkout"), layer("login")], "merges": [], "starts": {}});
+        let claim = json!({"home": "", "moves": 0, "files": "none", "history": history});
+        let claims = json!({"run": "01MARJSXWZ63ZEQJB6JJJGASQQ", "uid": "", "homes": {"default/source": claim}});
+        let rerun =
+            serde_json::from_value(json!({"of": "01MARJSXWZ63ZEQJB6JJJGASQQ", "claims": claims}))
+                .unwrap();
+        let inherited = inherited_snapshots(Some(&rerun), &["source".to_owned()].into());
+        assert_eq!(Vec::from_iter(inherited.iter().map(|(_, id)| id)), ["checkout", "login"]);
     }
 
     #[test]
