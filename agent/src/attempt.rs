@@ -81,6 +81,7 @@ async fn end(
     sink: &AttemptSink,
     cancel: &Cancel,
 ) {
+    used.take_back(backend).await;
     let uses = workspaces.save(&mut used, &outcome, sink, cancel).await;
     let inputs = sink.inputs_use();
     let (directory_caches, saves) = match &sink.caches {

@@ -106,6 +106,14 @@ pub trait Backend: Send + Sync {
         Box::pin(async { Ok(()) })
     }
 
+    /// Like [`Backend::take_back`], but only for one directory.
+    fn take_back_directory<'a>(
+        &'a self,
+        _directory: &'a std::path::Path,
+    ) -> BoxFuture<'a, Result<(), BackendError>> {
+        Box::pin(async { Ok(()) })
+    }
+
     /// Returns the names of images that are already on this machine. The coordinators prefer this
     /// agent for attempts that need them. The list can be incomplete.
     fn images(&self) -> BoxFuture<'_, Vec<String>> {

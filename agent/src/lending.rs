@@ -154,6 +154,30 @@ impl LentDirectories {
         needs_group
     }
 
+    /// Transfers the files that steps created in one directory back to the user, even if an earlier
+    /// process of this agent has lent it.
+    pub async fn restore_directory<H: OwnershipHelper>(
+        &self,
+        helper: &H,
+        directory: &Path,
+    ) -> Result<(), BackendError> {
+        let (records_dir, directory) = (self.records_dir.clone(), directory.to_owned());
+        if !records_dir.is_dir() {
+            return Ok(());
+        }
+        self.lent.lock().await.retain(|(_, lent)| lent.path != directory);
+        blocking(move || {
+            let _lock = lock_records(&records_dir)?;
+            let mut records =
+                read(&records_dir)?.into_iter().filter(|(_, lent)| lent.path == directory);
+            records.try_for_each(|(record_path, lent)| {
+                write_record(&record_path, &LentDirectory { borrower: String::new(), ..lent })
+            })
+        })
+        .await?;
+        self.restore_ownership(helper, false).await
+    }
+
     /// Transfers the files that steps created in the user's directories back to the user.
     /// This covers directories left behind by dead processes, and this process's directories if
     /// `is_over` is true. Directories that another process still uses are skipped.

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use tenon_tekton::budget::{Budget, Exceeded};
 use tenon_tekton::params::task_replacements;
 use tenon_tekton::pod::NATIVE_IMAGE;
+use tenon_tekton::pod::PRIVATE_PATHS;
 use tenon_tekton::v1::{Param, ParamSpec};
 
 use crate::build_key::build_key;
@@ -295,8 +296,14 @@ impl TaskRunState {
         let own = embedded.unwrap_or(&self.resolved.annotations);
         let newer = [CLEAN_COPY, TEST_REPORTS, INCOMPLETE_TEST_REPORTS];
         let newer = newer.into_iter().filter(|_| header.has_rules_of_generation_16());
-        let newer = newer
-            .chain(header.has_rules_of_generation_17().then_some(tenon_tekton::pod::PRIVATE_PATHS));
+        // A path that the run keeps private must stay so.
+        if let Some(value) = own.get(PRIVATE_PATHS).filter(|_| header.has_rules_of_generation_17())
+        {
+            let all = self.object.metadata.annotations.entry(PRIVATE_PATHS.to_owned()).or_default();
+            if all != value {
+                *all = format!("{all}\n{value}");
+            }
+        }
         for key in list_annotations(header).chain(newer) {
             if let Some(value) = own.get(key) {
                 self.object.metadata.annotations.insert(key.to_owned(), value.clone());

@@ -262,7 +262,7 @@ pub struct WorkspaceUse {
     /// if the claim was not saved.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub saved: Option<Transfer>,
-    /// The reason why the PersistentVolumeClaim was not saved, or why its final files are incomplete.
+    /// The reason why the PersistentVolumeClaim was not saved, or why its snapshot is incomplete.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
 }

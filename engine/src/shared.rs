@@ -278,7 +278,15 @@ impl SharedClaims {
                     }
                     for (name, key) in self.shared_keys(run, &written) {
                         let used = uses.iter().find(|used| used.claim == name);
-                        self.change(&key, |claim| claim.record_end(used, counts));
+                        let saved = used.filter(|used| {
+                            used.saved.is_some() && run.header.has_rules_of_generation_17()
+                        });
+                        self.change(&key, |claim| {
+                            claim.record_end(used, counts);
+                            if let Some((place, saved)) = claim.place.as_mut().zip(saved) {
+                                place.is_partial = saved.message.is_some();
+                            }
+                        });
                     }
                 }
                 ClaimChange::Leaves(index) => {

@@ -199,7 +199,7 @@ pub enum FileAffinity {
     UnknownSize,
     /// For the number of milliseconds that a transfer of the files would take.
     Transfer(i64),
-    /// As long as that agent is connected, because another one could not restore the files.
+    /// As long as that agent is connected, because other ones cannot restore all files.
     WhileUp,
 }
 

@@ -6,8 +6,9 @@ use super::claims::{sharing, writer};
 use super::rerun::AGAIN;
 use super::sim::*;
 use tenon_engine::claims::{Conflicts, DirectoryKind, Files, MergeOutcome, MergedFiles};
-use tenon_engine::report::Outcome;
+use tenon_engine::report::{Outcome, Report, StepEnd, Transfer, WorkspaceUse};
 use tenon_engine::rerun::{FileHistory, Rerun, StartFiles};
+use tenon_engine::work::FileAffinity;
 use tenon_engine::{Command, SEPARATE_WORKSPACES, Submission};
 
 fn writes_after(name: &str, after: &[&str]) -> Value {
@@ -112,6 +113,26 @@ fn a_claim_returns_to_its_previous_home_if_the_new_one_cannot_restore_it() {
     assert!(sim.place("build", "x"));
     let home = &sim.uses("build")[0];
     assert_eq!((home.kind, home.moves), (DirectoryKind::RepairedHome, before.moves));
+}
+
+#[test]
+fn readers_wait_for_the_home_if_its_snapshot_lacks_files() {
+    let mut sim =
+        Sim::with_export(shared(vec![writes_after("clone", &[]), reads_after("test", &["clone"])]));
+    assert!(sim.place("clone", "x"));
+    sim.begins("clone");
+    let (attempt, saved) = (sim.attempt("clone"), Some(Transfer::default()));
+    let claim = sim.uses("clone").remove(0).name;
+    let used = WorkspaceUse { claim, saved, message: Some("unreadable".into()), restored: None };
+    sim.step_ended(&attempt, StepEnd { step: "s".into(), ..StepEnd::default() });
+    sim.report(&attempt, Report::ended_with(sim.now, Outcome::Ran, vec![used]));
+
+    let needs = sim.needs("test");
+    assert_eq!(
+        (needs.near.as_deref(), needs.affinity_to_files),
+        (Some("x"), FileAffinity::WhileUp)
+    );
+    assert_eq!(needs.claims.len(), 1, "it needs the home");
 }
 
 fn diamond() -> Submission {

@@ -162,8 +162,10 @@ fn check_conflicts(run: impl Fn(&str, &[&str]) -> CommandOutput) {
     assert!(message.contains(r#"tasks lint and test have changed "log""#), "{message}");
 
     let private = json!({SEPARATE: "true", "tenon.dev/private-paths": "/log"});
+    let mut lint = task("lint", &[], "echo lint > log; echo same > both; touch own");
+    lint["taskSpec"]["metadata"] = json!({"annotations": {"tenon.dev/private-paths": "own"}});
     let tasks = [
-        task("lint", &[], "echo lint > log; echo same > both"),
+        lint,
         task("test", &[], "echo test > log; echo same > both"),
         task("report", &["lint", "test"], "ls"),
     ];
@@ -187,4 +189,22 @@ fn a_conflict_also_shows_in_a_local_run() {
     for tenon in [Tenon::host(), Tenon::docker()] {
         check_conflicts(|yaml, args| tenon.run(yaml, args));
     }
+}
+
+#[test]
+fn an_ordinary_user_passes_on_the_private_files_of_steps_with_other_users() {
+    let as_user = |mut task: Value| {
+        task["taskSpec"]["steps"][0]["securityContext"] = json!({"runAsUser": 1000});
+        task
+    };
+    let tasks = [
+        task("root", &[], "umask 077; echo private > secret"),
+        as_user(task("first", &["root"], "umask 077; mkdir out; cat secret > out/a")),
+        as_user(task("second", &["first"], "echo more >> out/a")),
+        task("last", &["second"], "cat out/a; stat -c %a secret out/a"),
+    ];
+    let tenon = Tenon::docker().of_user(65534);
+    let output =
+        tenon.run(&pipeline(&json!({SEPARATE: "true"}), &tasks), &["-o", "json"]).expect(0);
+    assert_eq!(output.log(), ["private", "more", "600", "600"]);
 }

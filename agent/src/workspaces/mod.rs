@@ -33,7 +33,7 @@ use crate::backend::{Backend, Sink};
 use crate::cancel::Cancel;
 use crate::cluster_files::ClusterStore;
 use crate::codes;
-use crate::directories::{make_dir, remove_tree_async, unique_number};
+use crate::directories::{make_dir, remove_tree_async, unique_number, user};
 use crate::error::BackendError;
 use crate::owner::{Owner, own_directory};
 use crate::pod::claims;
@@ -83,6 +83,26 @@ struct ClaimInUse {
     dir: PathBuf,
     restored: Option<Transfer>,
     _use: Option<OwnedRwLockReadGuard<()>>,
+}
+
+impl ClaimInUse {
+    /// Returns whether the steps use the directory like one of the user's. Only root can restore the
+    /// owners of files, and read the private files of other users.
+    fn is_lent(&self) -> bool {
+        user() != 0 && self.claim_use.kind() == Kind::Copy && self.claim_use.save
+    }
+}
+
+impl ClaimsInUse {
+    /// Makes the agent's user the owner of the files in the attempt's own copies, so that it can save them.
+    pub async fn take_back(&self, backend: &dyn Backend) {
+        for claim in self.claims.iter().filter(|claim| claim.is_lent()) {
+            // If files stay unreadable, the save fails.
+            if let Err(error) = backend.take_back_directory(&claim.dir).await {
+                tracing::warn!(%error, "cannot change the owner of a workspace");
+            }
+        }
+    }
 }
 
 impl Workspaces {
@@ -153,6 +173,11 @@ impl Workspaces {
             let claim = store.make(backend, claim_use, sink, cancel).await;
             used.claims.push(claim.map_err(|failure| failure.into_outcome(&claim_use.name))?);
         }
+        for claim in used.claims.iter().filter(|claim| claim.is_lent()) {
+            if let Err(error) = backend.lend(vec![claim.dir.clone()]).await {
+                sink.note(&format!("warning: steps may be unable to write: {error}")).await;
+            }
+        }
         let noted = store.begin(&sink.attempt, task, &used);
         noted.map_err(|error| ClaimError::Files(error).into_outcome("the attempt"))?;
         Ok(used)
@@ -213,7 +238,7 @@ impl Workspaces {
                 used.saving.push(store.uses_of(&claim.dir).saved.lock_owned().await);
                 sink.progress(&format!("saving workspace {}", it.claim), 0, 0);
                 match store.save(&claim.dir, &claim.claim_use, Some(sink), cancel).await {
-                    Ok(saved) => it.saved = Some(saved),
+                    Ok((saved, omission)) => (it.saved, it.message) = (Some(saved), omission),
                     Err(error) => {
                         it.message = format!("{error} [{}]", error.code());
                         tracing::warn!(claim = %it.claim, %error, "cannot save a workspace");

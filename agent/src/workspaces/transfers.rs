@@ -75,15 +75,15 @@ impl ClaimStore {
         restored
     }
 
-    /// Saves a home as a whole, and a copy as a layer.
+    /// Saves a home as a whole, and a copy as a layer. The text names files that a home's snapshot lacks.
     pub(super) async fn save(
         &self,
         dir: &Path,
         claim: &ClaimUse,
         sink: Option<&dyn Sink>,
         cancel: &Cancel,
-    ) -> Result<Transfer, Error> {
-        let began = Instant::now();
+    ) -> Result<(Transfer, String), Error> {
+        let (began, is_home) = (Instant::now(), claim.kind() != Kind::Copy);
         let (chunks, from, claim) = (self.open_transfer(), dir.to_owned(), claim.clone());
         let saved = retry(&cancel.unwanted, &cancel.lease, sink, move |options| {
             let file = marker::index(&from);
@@ -107,13 +107,17 @@ impl ClaimStore {
             Ok(saved)
         });
         let saved = saved.await?;
-        let snapshot = saved.id.to_string();
-        Ok(Transfer {
-            snapshot,
-            bytes: saved.bytes,
-            new_bytes: saved.new_bytes,
-            duration_ms: millis(began),
-        })
+        let omission = match saved.unreadable.len() {
+            count @ 1.. if is_home => {
+                format!("the snapshot lacks files that the agent cannot read ({count})")
+            }
+            _ => String::new(),
+        };
+        let (snapshot, duration_ms) = (saved.id.to_string(), millis(began));
+        Ok((
+            Transfer { snapshot, bytes: saved.bytes, new_bytes: saved.new_bytes, duration_ms },
+            omission,
+        ))
     }
 }
 

@@ -59,6 +59,8 @@ fn to_api_workspace(
         agent: claim.home.clone(),
         kept_until: kept_until.clone().filter(|_| !snapshot.is_empty()),
         snapshot,
-        warning: kept_until.as_ref().and_then(|_| claim.final_warning()),
+        warning: kept_until
+            .as_ref()
+            .and_then(|_| claim.final_warning().or_else(|| claim.final_note_about_caches())),
     }
 }

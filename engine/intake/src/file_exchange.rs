@@ -28,6 +28,10 @@ fn is_independent(task: &PipelineTask) -> bool {
     let is_read_only = |name: &str| {
         spec.workspaces.iter().any(|declared| declared.name == name && declared.read_only)
     };
+    // A task without bindings can get the workspaces of the run by naming them.
+    if task.workspaces.is_empty() {
+        return serde_json::to_string(spec).is_ok_and(|json| !json.contains("$(workspaces"));
+    }
     spec.steps.iter().all(is_checkout)
         || task.workspaces.iter().all(|binding| {
             is_read_only(&binding.name) || (is_job && binding.sub_path == EXCHANGE_DIRECTORY)

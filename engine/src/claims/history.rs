@@ -116,6 +116,7 @@ pub struct Conflicts {
 impl std::fmt::Display for Conflicts {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Conflicts { path, writers: [first, second], count } = self;
+        let path = if path.is_empty() { "." } else { path };
         write!(f, "tasks {first} and {second} have changed {path:?} in different ways")?;
         match count {
             0 | 1 => Ok(()),
@@ -248,7 +249,11 @@ impl History {
         let wanted = &self.merges.get(id.number).filter(|merge| merge.outcome.is_none())?.layers;
         let mut bases: Vec<_> = (0..self.merges.len())
             .filter_map(|merge| Some((&self.merges[merge].layers, self.files(merge)?)))
-            .filter(|(layers, files)| files.conflicts.is_none() && layers.is_subset(wanted))
+            .filter(|(layers, files)| {
+                files.conflicts.is_none()
+                    && files.cache_conflicts.is_none()
+                    && layers.is_subset(wanted)
+            })
             .collect();
         bases.sort_by_cached_key(|(layers, _)| layers.len());
         let base = bases.into_iter().rfind(|(base, _)| {

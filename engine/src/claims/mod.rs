@@ -74,6 +74,9 @@ pub struct Claim {
     /// The total size of the files in the snapshot of a run's claim, if it is known.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) bytes: Option<u64>,
+    /// Whether the snapshot lacks files that the agent of the home cannot read.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_partial: bool,
     /// The home to which the claim returns unless the current one gets the files.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) previous: Option<PreviousHome>,
@@ -108,6 +111,8 @@ enum StoredClaim {
         #[serde(default)]
         users: BTreeSet<usize>,
         bytes: Option<u64>,
+        #[serde(default)]
+        is_partial: bool,
         previous: Option<PreviousHome>,
         reverted: Option<u64>,
         history: Option<Box<History>>,
@@ -125,10 +130,22 @@ impl From<StoredClaim> for Claim {
                 files,
                 users,
                 bytes,
+                is_partial,
                 previous,
                 reverted,
                 history,
-            } => Claim { home, owner, moves, files, users, bytes, previous, reverted, history },
+            } => Claim {
+                home,
+                owner,
+                moves,
+                files,
+                users,
+                bytes,
+                is_partial,
+                previous,
+                reverted,
+                history,
+            },
         }
     }
 }
@@ -226,6 +243,17 @@ impl Claim {
     /// Returns whether each task works on its own copy of the claim.
     pub fn is_separate(&self) -> bool {
         self.history.is_some()
+    }
+
+    /// Names the files of caches that the claim of an ended run lacks.
+    pub fn final_note_about_caches(&self) -> Option<String> {
+        let MergeOutcome::Merged(files) = self.history.as_ref()?.final_outcome()? else {
+            return None;
+        };
+        Some(format!(
+            "the final files lack parts of caches, because {}",
+            files.cache_conflicts.as_ref()?
+        ))
     }
 
     /// Explains why the claim of an ended run lacks files that its tasks have written.
@@ -359,7 +387,7 @@ impl RunClaims {
         if claim.snapshot() != Some(snapshot) {
             claim.files = Files::Saved(snapshot.to_owned());
             claim.home.clear();
-            (claim.owner, claim.previous) = (None, None);
+            (claim.owner, claim.previous, claim.is_partial) = (None, None, false);
         }
     }
 

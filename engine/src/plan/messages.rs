@@ -106,7 +106,7 @@ pub(super) fn explain<'a>(
             if ready > 0 && !name.is_empty() && !requirements.lost_on.contains(name) =>
         {
             message.push_str(&match requirements.affinity_to_files {
-                FileAffinity::WhileUp => format!("; it waits for {name}, because another agent could not restore its files"),
+                FileAffinity::WhileUp => format!("; it waits for {name}, because other agents cannot restore all its files"),
                 _ => format!("; it waits a few seconds for {name}, which has its files"),
             });
         }

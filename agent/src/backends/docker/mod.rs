@@ -365,6 +365,13 @@ impl Backend for DockerBackend {
         Box::pin(self.lending.restore_ownership(self, true))
     }
 
+    fn take_back_directory<'a>(
+        &'a self,
+        directory: &'a std::path::Path,
+    ) -> BoxFuture<'a, Result<(), BackendError>> {
+        Box::pin(self.lending.restore_directory(self, directory))
+    }
+
     fn images(&self) -> BoxFuture<'_, Vec<String>> {
         Box::pin(self.images.names())
     }

@@ -322,6 +322,16 @@ impl Backend for HostBackend {
         })
     }
 
+    fn take_back_directory<'a>(
+        &'a self,
+        directory: &'a std::path::Path,
+    ) -> BoxFuture<'a, Result<(), BackendError>> {
+        Box::pin(async move {
+            let Some(runtime) = self.runtime_with_users() else { return Ok(()) };
+            runtime.lending.restore_directory(runtime, directory).await
+        })
+    }
+
     fn images(&self) -> BoxFuture<'_, Vec<String>> {
         Box::pin(async move { self.runtime.as_ref().map(Runtime::image_names).unwrap_or_default() })
     }

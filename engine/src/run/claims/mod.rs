@@ -5,7 +5,7 @@
 //! | belongs to a run with separate workspaces | a copy of a merge, on any agent | become a layer |
 //! | only reads, and no writer can run beside it | a copy of the latest snapshot, on any agent | none |
 //! | only gets a clean copy | likewise | none |
-//! | any other, or if the claim has no snapshot | the home of the claim | become its next snapshot |
+//! | any other, or if the claim has no complete snapshot | the home of the claim | become its next snapshot |
 //!
 //! A reader that runs on the home of a claim needs no copy.
 
@@ -21,7 +21,7 @@ use super::Run;
 use crate::claims::{Claim, ClaimUse, DirectoryKind, Files, Writer};
 use crate::report::{Outcome, Report, Transfer, WorkspaceUse};
 use crate::shared::{ClaimChange, SharedClaims};
-use crate::taskrun::{AttemptChange, TaskRunState};
+use crate::taskrun::{AttemptChange, TaskRunOutcomeKind, TaskRunState};
 use crate::{AttemptId, Engine, RunId};
 pub(crate) use dependencies::PossibleWriters;
 pub(super) use merges::StartFiles;
@@ -131,9 +131,13 @@ impl Run {
                 && self.header.has_rules_of_generation_17()
             {
                 claim.bytes = Some(saved.bytes);
+                claim.is_partial =
+                    ended.uses.iter().any(|used| used.claim == *name && used.message.is_some());
             }
         }
-        for (name, start) in ended.layers.iter().filter(|_| ended.counts) {
+        let is_lost =
+            self.task_runs[index].end().is_some_and(|end| end.kind == TaskRunOutcomeKind::Infra);
+        for (name, start) in ended.layers.iter().filter(|_| ended.counts && !is_lost) {
             let saved = saved_snapshot(&ended.uses, name);
             // A retry can do without the changes of an earlier attempt.
             if saved.is_some() || change == AttemptChange::Ended {

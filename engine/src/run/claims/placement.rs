@@ -39,7 +39,9 @@ impl Run {
         }
         // A reader of a lost claim must not replace the agent that may still have the files.
         let is_emptied = claim.files == Files::None && self.has_lost(shared, name);
-        let has_copy = plan.copyable.contains(name) && (claim.snapshot().is_some() || is_emptied);
+        let has_copy = plan.copyable.contains(name)
+            && !claim.is_partial
+            && (claim.snapshot().is_some() || is_emptied);
         has_copy.then(|| claim.snapshot())
     }
 
@@ -95,7 +97,11 @@ impl Run {
 
     /// Compares waiting for the agent that has an attempt's files with transferring them.
     fn affinity_to_files(&self, shared: &SharedClaims, task_run: &TaskRunState) -> FileAffinity {
-        if task_run.attempt.claims.has_failed_restore {
+        let is_partial =
+            |name: &String| self.find_claim(shared, name).is_some_and(|claim| claim.is_partial);
+        if task_run.attempt.claims.has_failed_restore
+            || task_run.requirements().claims.iter().any(is_partial)
+        {
             return FileAffinity::WhileUp;
         }
         let size_of = |name: &String| match self.find_claim(shared, name) {
