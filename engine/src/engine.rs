@@ -192,7 +192,7 @@ impl Engine {
             }
             Command::Merge { id, outcome, .. } => {
                 self.change(id.run, now, |run, now| {
-                    run.complete_merge(now, &mut log, &id, outcome)
+                    run.complete_merge(now, &mut log, &id, outcome);
                 });
             }
             Command::Reject { attempt: id, message, .. } => {

@@ -53,14 +53,13 @@ fn to_api_workspace(
     kept_until: Option<String>,
 ) -> RunWorkspace {
     let snapshot = claim.snapshot().unwrap_or_default().to_owned();
+    let warning = claim.final_warning().or_else(|| claim.final_note_about_caches());
     RunWorkspace {
         name: name.to_owned(),
         claim: key.split_once('/').map_or(key, |(_, name)| name).to_owned(),
         agent: claim.home.clone(),
-        kept_until: kept_until.clone().filter(|_| !snapshot.is_empty()),
+        warning: warning.filter(|_| kept_until.is_some()),
+        kept_until: kept_until.filter(|_| !snapshot.is_empty()),
         snapshot,
-        warning: kept_until
-            .as_ref()
-            .and_then(|_| claim.final_warning().or_else(|| claim.final_note_about_caches())),
     }
 }

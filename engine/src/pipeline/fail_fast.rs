@@ -196,7 +196,7 @@ impl Run {
         for child in children {
             match child {
                 Child::TaskRun(index) => {
-                    self.stop(now, log, index, StopReason::Cancelled, &message)
+                    self.stop(now, log, index, StopReason::Cancelled, &message);
                 }
                 Child::CustomRun(index) => {
                     let state = &mut self.custom_runs[index];

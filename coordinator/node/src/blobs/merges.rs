@@ -78,7 +78,7 @@ impl Handle {
         if member.blobs.shared().is_some() {
             // The merge reads one layer after the other, and then finds their lists in the cache.
             let fetch = |id: SnapshotId| async move {
-                drop(self.get_chunks_of(Some(id), vec![id.0]).await)
+                drop(self.get_chunks_of(Some(id), vec![id.0]).await);
             };
             stream::iter(sources.clone()).for_each_concurrent(MAX_CONCURRENT_FETCHES, fetch).await;
         }

@@ -133,7 +133,7 @@ fn share_or_charge(
         changes.get(&entry.path).and_then(|change| change.content.iter().next()?.1.as_ref());
     match (earlier.filter(|earlier| **earlier == entry.content), &mut entry.content) {
         (Some(Content::File { segments: shared, .. }), Content::File { segments, .. }) => {
-            segments.clone_from(shared)
+            segments.clone_from(shared);
         }
         (Some(Content::Directory), _) => {}
         _ => return budget.charge(entry),
