@@ -362,7 +362,8 @@ impl RunObject {
         }
     }
 
-    pub(crate) fn workspaces(&self) -> &[WorkspaceBinding] {
+    /// Returns the workspaces that the run binds.
+    pub fn workspaces(&self) -> &[WorkspaceBinding] {
         match self {
             RunObject::PipelineRun(run) => &run.spec.workspaces,
             RunObject::TaskRun(run) => &run.spec.workspaces,

@@ -115,6 +115,29 @@ fn separate_writers_use_all_agents_and_a_rerun_keeps_the_files_of_successful_row
 }
 
 #[test]
+fn a_rerun_with_other_files_repeats_all_tasks_that_use_them() {
+    let fleet = Fleet::start_on(Tenon::host().allowing_its_directory(), 1, &[]);
+    let tasks = [
+        task("build", &[], "echo building; cp source program"),
+        task("test", &["build"], "cat program; grep -q fixed program"),
+    ];
+    let rerun = |status: &str| {
+        let again = fleet.json(&["runs", "rerun", "latest", "--from-failed", "-w", "w=mine"]);
+        let output = fleet.ask(&["events", again["id"].as_str().unwrap(), "--follow"]);
+        assert_eq!(output.events().last().unwrap()["status"], status, "{output:?}");
+        output.log()
+    };
+    for separate in ["false", "true"] {
+        fleet.tenon.file("mine/source", "broken\n");
+        let file = pipeline(&json!({SEPARATE: separate}), &tasks);
+        fleet.run(&file, &["-w", "w=mine"]).expect(5);
+        assert_eq!(rerun("failed"), ["broken"]);
+        fleet.tenon.file("mine/source", "fixed\n");
+        assert_eq!(rerun("succeeded"), ["building", "fixed"]);
+    }
+}
+
+#[test]
 fn imported_jobs_that_pass_files_on_use_all_agents() {
     let (fleet, _agents) = three_agents();
     let workflow = "\

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tenon_engine::rerun::{Rerun, RerunError, has_volume, is_read_only, task_runs_by_task};
 use tenon_engine::{RunId, RunObject, Submission};
-use tenon_intake::{COPIED, PreparedRun, RunMaterials};
+use tenon_intake::{COPIED, PreparedRun, RunMaterials, uses_workspace};
 use tenon_replica::{history, masking};
 use tenon_tekton::Object;
 use tenon_tekton::k8s::{ConfigMap, CsiVolumeSource, Secret};
@@ -106,6 +106,15 @@ pub fn tasks_with_secret_results(rerun: &Rerun) -> BTreeSet<String> {
         task_run.results.iter().any(|result| masking::is_hidden(&result.value))
     });
     task_runs.map(|(task, _)| task.to_owned()).collect()
+}
+
+/// Returns the tasks of an ended run that use any of these workspaces.
+pub fn tasks_with_workspaces(objects: &[Object], workspaces: &[String]) -> BTreeSet<String> {
+    let Some(Object::PipelineRun(run)) = objects.first() else { return BTreeSet::new() };
+    let specs = run.status.iter().flat_map(|status| &status.pipeline_spec);
+    let tasks = specs.flat_map(|spec| &spec.tasks);
+    let users = tasks.filter(|task| workspaces.iter().any(|name| uses_workspace(task, name)));
+    users.map(|task| task.name.clone()).collect()
 }
 
 /// Returns whether an agent has removed a Secret of a Kubernetes cluster from a result.

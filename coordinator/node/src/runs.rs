@@ -4,8 +4,10 @@ mod reproduction;
 mod rerun_files;
 pub(crate) mod written_credentials;
 
+use std::collections::BTreeMap;
+
 use serde_json::Value;
-use tenon_common::rerun::tasks_with_secret_results;
+use tenon_common::rerun::{tasks_with_secret_results, tasks_with_workspaces};
 use tenon_engine::explain::Explanation;
 use tenon_engine::rerun::{Rerun, RerunError};
 use tenon_engine::task_cache::recipe::{MODE, OFF, REFRESH};
@@ -19,6 +21,7 @@ use tenon_replica::history;
 use tenon_replica::replica::{Reply, RunRecord};
 use tenon_replica::wall_clock::now;
 use tenon_tekton::names::is_valid_prefix;
+use tenon_tekton::snapshots::initial_snapshots;
 use tokio::time::Instant;
 
 use super::Handle;
@@ -46,14 +49,9 @@ pub struct RerunOptions {
 }
 
 impl RerunOptions {
-    /// Returns whether the new run uses a new source for a workspace, instead of the files of the
-    /// earlier run.
-    pub fn rebinds(&self, workspace: &str) -> bool {
-        self.workspaces.iter().any(|(name, _)| name == workspace)
-    }
-
-    /// Changes the annotations and workspaces of the earlier run's submission.
-    fn apply(&self, submission: &mut Submission, has_repository: bool) -> Result<()> {
+    /// Changes the annotations and workspaces of the earlier run's submission. Returns the names of
+    /// the workspaces that get other files, which excludes an upload without changes.
+    fn apply(&self, submission: &mut Submission, has_repository: bool) -> Result<Vec<String>> {
         activity::annotate_rerun(submission, &self.by);
         if let Some(mode) = &self.cache {
             if mode == REFRESH && has_repository {
@@ -61,7 +59,14 @@ impl RerunOptions {
             }
             submission.run.metadata_mut().annotations.insert(MODE.to_owned(), mode.clone());
         }
-        Ok(tenon_intake::rebind(RequestOrigin::Api, &self.workspaces, &mut submission.run)?)
+        let uploads = initial_snapshots(submission.run.workspaces());
+        let uploads: Vec<_> = uploads.map(|(binding, _)| binding.clone()).collect();
+        tenon_intake::rebind(RequestOrigin::Api, &self.workspaces, &mut submission.run)?;
+        let is_named = |name: &str| self.workspaces.iter().any(|(named, _)| named == name);
+        let bindings = submission.run.workspaces().iter();
+        let replaced =
+            bindings.filter(|binding| is_named(&binding.name) && !uploads.contains(binding));
+        Ok(replaced.map(|binding| binding.name.clone()).collect())
     }
 }
 
@@ -204,10 +209,12 @@ impl Handle {
         let (handle, has_repository) = (self.clone(), origin.has_repository());
         let prepare = move || {
             let PreparedRun { submission, materials } = &mut prepared;
-            for (_, claim) in submission.claims().filter(|(name, _)| again.rebinds(name)) {
-                record.homes.remove(&claim);
+            let claims: BTreeMap<String, String> =
+                submission.claims().map(|(name, claim)| (name.to_owned(), claim)).collect();
+            let replaced = again.apply(submission, has_repository)?;
+            for claim in replaced.iter().filter_map(|workspace| claims.get(workspace)) {
+                record.homes.remove(claim);
             }
-            again.apply(submission, has_repository)?;
             check_uploads_are_kept(submission, &record)?;
             if !again.from_failed {
                 return Ok((prepared, None));
@@ -216,6 +223,7 @@ impl Handle {
             limited_secrets::repeat_approvals(materials, &mut files.objects);
             let mut rerun =
                 Rerun::from_failed(submission, &files.objects).map_err(rerun_conflict)?;
+            rerun.repeat(&tasks_with_workspaces(&files.objects, &replaced), &files.objects);
             if has_new_values {
                 // The placeholders in these results refer to the earlier values.
                 rerun.repeat(&tasks_with_secret_results(&rerun), &files.objects);

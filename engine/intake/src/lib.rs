@@ -66,6 +66,7 @@ pub use probes::probes;
 pub use request_origin::RequestOrigin;
 pub use resolved::{FetchedReference, FetchedReferencesByKey, prepare_with};
 pub use secret_access::SecretAccess;
+pub use single_task::uses_workspace;
 pub use stored::{StoredObjects, read_stored_secrets};
 pub use suggest::did_you_mean;
 pub use unused::{UnusedArgument, find_unmatched_values, unasked};

@@ -421,7 +421,8 @@ fn uses_param(task: &PipelineTask, name: &str) -> bool {
         || !is_own && mentions(&embedded, PARAM_REFERENCES, name)
 }
 
-pub(super) fn uses_workspace(task: &PipelineTask, name: &str) -> bool {
+/// Returns whether a task binds a workspace of its Pipeline, or refers to it in its `taskSpec`.
+pub fn uses_workspace(task: &PipelineTask, name: &str) -> bool {
     let is_bound = task.workspaces.iter().any(|binding| match binding.workspace.as_str() {
         "" => binding.name == name,
         workspace => workspace == name,
