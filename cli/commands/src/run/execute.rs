@@ -212,6 +212,15 @@ impl Session<'_> {
     /// the changes afterwards.
     async fn run(&mut self, mut run: PreparedRun, is_last: bool) -> Result<Exit, Failure> {
         enforce_read_only(&mut run.submission);
+        if run.submission.has_separate_workspaces()
+            && run.submission.claims().next().is_none()
+            && !tenon_intake::local_directories(&run.submission.run).is_empty()
+        {
+            terminal::note(
+                "the tasks share directories of this machine despite tenon.dev/separate-workspaces; \
+                 only claims are separate in a local run",
+            );
+        }
         let backend = Arc::clone(&self.backend);
         watch::report_run(run.submission.run_id, writable_directories(&run.submission));
         let mut before =
