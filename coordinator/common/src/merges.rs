@@ -92,13 +92,17 @@ pub async fn serve<Merging>(
 
 fn describe(job: &MergeJob, merged: &MergedSnapshot) -> MergedFiles {
     let summarize = |is_in_cache: bool| {
-        let mut found =
-            merged.conflicts.iter().filter(|conflict| conflict.is_in_cache == is_in_cache);
-        let Conflict { path, layers, .. } = found.next()?;
+        let found = merged.conflicts.iter().filter(|conflict| conflict.is_in_cache == is_in_cache);
+        // Hidden and deeply nested files mean the least to users.
+        let Conflict { path, layers, .. } =
+            found.clone().min_by_key(|Conflict { path, .. }| {
+                let is_hidden = path.iter().any(|name| name.as_encoded_bytes().starts_with(b"."));
+                (is_hidden, path.iter().count())
+            })?;
         Some(Conflicts {
             path: path.to_string_lossy().into_owned(),
             writers: layers.map(|layer| job.writers[layer].clone()),
-            count: 1 + found.count(),
+            count: found.count(),
         })
     };
     MergedFiles {

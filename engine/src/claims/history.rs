@@ -97,7 +97,7 @@ pub struct MergedFiles {
     /// The paths that the snapshot lacks, and that a task may need.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub conflicts: Option<Conflicts>,
-    /// The paths that the snapshot lacks in the caches of tools.
+    /// The paths in the caches of tools for which the snapshot has only one task's change.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cache_conflicts: Option<Conflicts>,
 }
@@ -105,7 +105,7 @@ pub struct MergedFiles {
 /// Paths that independent tasks have changed in different ways.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Conflicts {
-    /// The first of the paths.
+    /// One of the paths.
     pub path: String,
     /// The names of two tasks that have changed `path`.
     pub writers: [String; 2],
@@ -120,7 +120,7 @@ impl std::fmt::Display for Conflicts {
         write!(f, "tasks {first} and {second} have changed {path:?} in different ways")?;
         match count {
             0 | 1 => Ok(()),
-            _ => write!(f, " (the first of {count} such paths)"),
+            _ => write!(f, " (one of {count} such paths)"),
         }
     }
 }

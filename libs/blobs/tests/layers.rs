@@ -156,13 +156,37 @@ fn tasks_with_overlapping_dependencies_can_overwrite_what_they_have_seen() {
 }
 
 #[test]
-fn caches_pass_on_their_files_except_those_that_differ() {
+fn caches_keep_the_last_version_of_files_that_differ() {
     let mut project = Project::new("mkdir target; touch target/CACHEDIR.TAG");
     project.task(&[], "mkdir __pycache__; echo a | tee target/.info target/app __pycache__/x");
     project.task(&[], "mkdir __pycache__; echo b | tee target/.info target/test __pycache__/x");
     assert_eq!(project.merge_all().conflicts.len(), 2);
-    assert_eq!(project.read("find . -type f | wc -l"), "3");
-    assert_eq!(project.read("cat target/app target/test"), "a\nb");
+    assert_eq!(project.read("echo $(cat target/app target/test target/.info __*/x)"), "a b b b");
+}
+
+#[test]
+fn a_tag_in_the_root_hides_no_conflict() {
+    let mut project = Project::new("touch CACHEDIR.TAG");
+    project.task(&[], "echo a >report");
+    project.task(&[], "echo b >report");
+    assert_eq!(project.conflicts(), ["report [0, 1]"]);
+}
+
+#[test]
+fn the_records_of_git_commands_are_no_conflict() {
+    let mut project = Project::new("mkdir -p .git/logs; echo 1 >.git/logs/HEAD");
+    project.task(&[], "echo a | tee -a .git/logs/HEAD .git/FETCH_HEAD .git/HEAD");
+    project.task(&[], "echo b | tee -a .git/logs/HEAD .git/FETCH_HEAD .git/HEAD");
+    assert_eq!(project.conflicts(), [".git/HEAD [0, 1]"]);
+}
+
+#[test]
+fn a_cache_is_older_than_the_edits_that_its_task_has_not_seen() {
+    let mut project = Project::new("mkdir target; touch target/CACHEDIR.TAG; echo 1 >source");
+    project.task(&[], "echo 2 >source; touch -d 2020-01-01 source");
+    project.task(&[], "cp source target/outdated; echo new >report; touch -d 2010-01-01 report");
+    project.task(&[0], "cp source target/current");
+    assert_eq!(project.read("find target -name '[a-s]*' -newer source"), "target/current");
 }
 
 #[test]

@@ -185,7 +185,9 @@ fn failure_of(workspace: &str, outcome: &MergeOutcome) -> Option<TaskRunOutcome>
 fn note_about_caches(workspace: &str, outcome: &MergeOutcome) -> Option<String> {
     let MergeOutcome::Merged(files) = outcome else { return None };
     let conflicts = files.cache_conflicts.as_ref()?;
-    Some(format!("workspace {workspace} lacks files of caches, because {conflicts}"))
+    Some(format!(
+        "workspace {workspace} keeps only one change of some cached files, because {conflicts}"
+    ))
 }
 
 impl Engine {

@@ -2,20 +2,20 @@
 //!
 //! A layer replaces the changes of the layers that it follows. Independent layers can make the same
 //! change. If they make different ones, the result lacks the entry, and names it as a conflict.
+//! In the cache of a tool, the last layer wins instead, as if the tasks had run one after the other.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use super::Marks;
+use super::caches::Caches;
 use super::register::{Follows, Register};
 use super::tree::{Content, Entry, EntryBudget, TreePath, TreeReader, TreeWriter};
 use crate::manifest::Meta;
 use crate::{ChunkStore, Description, Result, SnapshotId};
 
-/// The file with which a tool declares that it can recreate a directory.
-const CACHE_TAG: &[u8] = b"CACHEDIR.TAG";
-/// The names of caches that have no such file.
-const CACHE_NAMES: [&[u8]; 2] = [b"__pycache__", b".cache"];
+/// The time of a change, in seconds and nanoseconds.
+type Time = (i64, u32);
 
 /// An entry that two independent layers have changed in different ways.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,7 +24,7 @@ pub struct Conflict {
     pub path: PathBuf,
     /// The indexes of the two layers.
     pub layers: [usize; 2],
-    /// Whether the entry is in a cache of a tool, which recreates missing files.
+    /// Whether the entry is in a cache of a tool. The result then has the last layer's version.
     pub is_in_cache: bool,
 }
 
@@ -37,7 +37,7 @@ pub struct MergedSnapshot {
     pub description: Description,
     /// The total size of the files in bytes.
     pub bytes: u64,
-    /// The entries that the snapshot lacks because of a conflict, sorted by path.
+    /// The entries with a conflict, sorted by path.
     pub conflicts: Vec<Conflict>,
 }
 
@@ -64,10 +64,11 @@ pub fn merge(
             add_change(&mut changes, layer, entry, follows);
         }
     }
+    let caches = Caches::find(base, changes.keys(), store)?;
+    backdate_outdated_caches(&mut changes, &caches, layers.len(), follows);
     let mut base = base.map(|id| TreeReader::new(id, store, &budget)).transpose()?;
     let mut read_base = || base.as_mut().map_or(Ok(None), TreeReader::next);
-    let mut resolver = Resolver { follows, ancestors: Vec::new(), conflicts: Vec::new() };
-    let mut tagged = HashSet::new();
+    let mut resolver = Resolver { follows, caches, ancestors: Vec::new(), conflicts: Vec::new() };
     let tree = TreeWriter::write(|writer| {
         let (mut changes, mut original) = (changes.into_iter().peekable(), read_base()?);
         loop {
@@ -83,21 +84,12 @@ pub fn merge(
             if before.is_some() {
                 original = read_base()?;
             }
-            if path.name() == CACHE_TAG {
-                tagged.extend(path.parent());
-            }
             if let Some(entry) = resolver.resolve(path, before, change) {
                 writer.add(entry)?;
             }
         }
     })?;
-    let conflicts = resolver.conflicts.into_iter().map(|(path, layers)| Conflict {
-        is_in_cache: path.names().any(|name| CACHE_NAMES.contains(&name))
-            || path.ancestors().any(|directory| tagged.contains(&directory)),
-        path: path.to_path(),
-        layers,
-    });
-    let conflicts = conflicts.collect();
+    let conflicts = resolver.conflicts;
     Ok(MergedSnapshot { id: tree.id, description: tree.description, bytes: tree.bytes, conflicts })
 }
 
@@ -109,7 +101,9 @@ struct Change {
     mode: Register<u16>,
     /// Only the owner and the attributes count. They depend on the users of a task, and never conflict.
     owner: Register<Meta>,
-    time: Register<(i64, u32)>,
+    time: Register<Time>,
+    /// The layers that have changed the content of an existing file, each with its new time.
+    edited_by: Vec<(usize, Time)>,
     /// The layers that have removed a directory with this path.
     cleared_by: Vec<usize>,
 }
@@ -120,6 +114,13 @@ impl Change {
         self.mode.clear(layer, follows);
         self.owner.clear(layer, follows);
         self.time.clear(layer, follows);
+    }
+
+    /// Discards all values but the last ones. Returns two layers that disagree, if there are any.
+    fn keep_last_layer(&mut self) -> Option<[usize; 2]> {
+        self.time.keep_last();
+        let (content, mode) = (self.content.keep_last(), self.mode.keep_last());
+        content.or(mode)
     }
 }
 
@@ -158,6 +159,8 @@ fn add_change(
         return change.content.write(layer, None, follows);
     }
     if !marks.has(Marks::SAME_CONTENT) {
+        let existed = marks.has(Marks::SAME_MODE) || marks.has(Marks::SAME_OWNER);
+        change.edited_by.extend(existed.then_some((layer, meta.mtime)));
         change.content.write(layer, Some(content), follows);
     }
     change.time.write(layer, meta.mtime, follows);
@@ -169,12 +172,45 @@ fn add_change(
     }
 }
 
+/// Makes the caches of each layer older than the edits of independent layers. Build tools compare
+/// times, and would otherwise trust results that were built without these edits.
+fn backdate_outdated_caches(
+    changes: &mut BTreeMap<TreePath, Change>,
+    caches: &Caches,
+    layers: usize,
+    follows: Follows<'_>,
+) {
+    let mut first_edits = BTreeMap::<usize, i64>::new();
+    let sources = changes.iter().filter(|(path, _)| !caches.contains(path));
+    for &(layer, (seconds, _)) in sources.flat_map(|(_, change)| &change.edited_by) {
+        first_edits
+            .entry(layer)
+            .and_modify(|first| *first = seconds.min(*first))
+            .or_insert(seconds);
+    }
+    let latest_time = |layer: usize| {
+        let unseen = first_edits.iter().filter(|&(&editor, _)| {
+            editor != layer && !follows(layer, editor) && !follows(editor, layer)
+        });
+        unseen.map(|(_, seconds)| (seconds.saturating_sub(1), 0)).min()
+    };
+    let mut latest_times: Vec<Option<Option<Time>>> = vec![None; layers];
+    for (_, change) in changes.iter_mut().filter(|(path, _)| caches.contains(path)) {
+        for (layer, time) in change.time.iter_mut() {
+            if let Some(latest) = *latest_times[layer].get_or_insert_with(|| latest_time(layer)) {
+                *time = latest.min(*time);
+            }
+        }
+    }
+}
+
 /// Decides on the entries of the result, in the order of their paths.
 struct Resolver<'a> {
     follows: Follows<'a>,
+    caches: Caches,
     /// The paths that contain the current one.
     ancestors: Vec<Ancestor>,
-    conflicts: Vec<(TreePath, [usize; 2])>,
+    conflicts: Vec<Conflict>,
 }
 
 struct Ancestor {
@@ -197,12 +233,15 @@ impl Resolver<'_> {
             return None;
         }
         let cleared_by = std::mem::take(&mut change.cleared_by);
+        let is_in_cache = change.time.iter().nth(1).is_some() && self.caches.contains(&path);
+        let replaced = is_in_cache.then(|| change.keep_last_layer()).flatten();
         let combined = self.combine(before, change);
         let has_conflict = combined.is_err();
-        let combined = combined.unwrap_or_else(|layers| {
-            self.conflicts.push((path.clone(), layers));
-            None
-        });
+        if let Some(layers) = combined.as_ref().err().copied().or(replaced) {
+            let is_in_cache = self.caches.contains(&path);
+            self.conflicts.push(Conflict { path: path.to_path(), layers, is_in_cache });
+        }
+        let combined = combined.unwrap_or_default();
         let has_parent = self.ancestors.last().is_none_or(|parent| parent.is_directory);
         let mut combined = combined.filter(|_| has_parent);
         if path == TreePath::default() && combined.is_none() {

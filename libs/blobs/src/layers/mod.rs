@@ -7,6 +7,7 @@
 //!
 //! [`merge`] applies layers to a snapshot. It reads only manifests.
 
+mod caches;
 mod git_index;
 mod merge;
 mod register;

@@ -32,6 +32,21 @@ impl<T> Register<T> {
         self.0.iter().map(|(layer, value)| (*layer, value))
     }
 
+    pub fn iter_mut(&mut self) -> impl Iterator<Item = (usize, &mut T)> {
+        self.0.iter_mut().map(|(layer, value)| (*layer, value))
+    }
+
+    /// Removes all values but the last one. Returns a layer that disagrees, and the last layer.
+    pub fn keep_last(&mut self) -> Option<[usize; 2]>
+    where
+        T: PartialEq,
+    {
+        let (last, value) = self.0.pop()?;
+        let other = self.0.drain(..).find(|(_, other)| *other != value);
+        self.0.push((last, value));
+        other.map(|(other, _)| [other, last])
+    }
+
     /// Returns the value on which all layers agree, or two layers that disagree.
     pub fn resolve(self) -> Result<Option<T>, [usize; 2]>
     where
