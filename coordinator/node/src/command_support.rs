@@ -10,10 +10,7 @@ use futures_util::future::join_all;
 use tenon_consensus::Role;
 use tenon_proto::control::v1::StatusRequest;
 use tenon_replica::Coordinator;
-use tenon_replica::command::{
-    ARTIFACTS, BUILD_CACHES, CLAIM_COPIES, EVENT_CONTEXT, GENERATION, ORIGINS, PREPARING,
-    RUN_NUMBERS, WARM_CACHES,
-};
+use tenon_replica::command::{ARTIFACTS, CLAIM_COPIES, GENERATION, PREPARING, PREVIOUS_GENERATION};
 use tenon_replica::coordinator::RequestError;
 use tokio::time::timeout;
 
@@ -48,7 +45,8 @@ pub(crate) async fn watch_members(node: Weak<Shared>) {
 }
 
 impl Handle {
-    /// Fails if any member does not support this version (generation) of the command set.
+    /// Fails if any member does not support this version (generation) of the command set. An upgrade
+    /// never skips a release, so this also refuses members from before the previous release.
     ///
     /// Unreachable members are ignored. If one returns with an older release, it exits with an
     /// error until it is upgraded.
@@ -61,10 +59,9 @@ impl Handle {
             return Ok(());
         }
         // Members that already support this generation are not asked again. Every submission needs
-        // these generations, and must not wait for a member that is known to be down.
-        let is_for_submission =
-            [ORIGINS, RUN_NUMBERS, EVENT_CONTEXT, WARM_CACHES, BUILD_CACHES, CLAIM_COPIES]
-                .contains(&generation);
+        // one of the last two generations, and must not wait for a member that is known to be down.
+        let is_for_submission = generation >= PREVIOUS_GENERATION;
+        let generation = generation.max(PREVIOUS_GENERATION);
         let is_skipped = |id| {
             member.supports(id, generation) || (is_for_submission && member.is_unreachable(id))
         };
@@ -78,62 +75,21 @@ impl Handle {
         Ok(())
     }
 
-    /// Returns whether new runs get numbers.
-    pub(crate) async fn can_number_runs(&self, member: &MemberNode) -> Result<bool, RequestError> {
-        let has_begun = |it: &Coordinator| it.replica().has_numbered_runs().ok();
-        self.can_submit_with(member, RUN_NUMBERS, has_begun).await
-    }
-
-    /// Returns whether new runs get a context for their events.
-    pub(crate) async fn can_add_context(&self, member: &MemberNode) -> Result<bool, RequestError> {
-        let has_begun = |it: &Coordinator| it.replica().has_runs_with_context().ok();
-        self.can_submit_with(member, EVENT_CONTEXT, has_begun).await
-    }
-
-    /// Returns whether new runs can use cached directories and declare their inputs.
-    pub(crate) async fn can_use_warm_caches(
-        &self,
-        member: &MemberNode,
-    ) -> Result<bool, RequestError> {
-        let has_begun = |it: &Coordinator| it.replica().has_runs_with_warm_caches().ok();
-        self.can_submit_with(member, WARM_CACHES, has_begun).await
-    }
-
     /// Returns the value of `RunContext::generation` for new runs.
-    pub(crate) async fn generation_of_new_runs(
-        &self,
-        member: &MemberNode,
-    ) -> Result<Option<u32>, RequestError> {
-        let has_begun = |own: &Coordinator| own.replica().has_runs_with_claim_copies().ok();
-        if self.can_submit_with(member, CLAIM_COPIES, has_begun).await? {
-            return Ok(Some(CLAIM_COPIES));
-        }
-        let has_begun = |own: &Coordinator| own.replica().has_runs_with_build_caches().ok();
-        Ok(self.can_submit_with(member, BUILD_CACHES, has_begun).await?.then_some(BUILD_CACHES))
-    }
-
-    /// Returns whether submissions can use an optional feature of this generation. `has_begun` says
-    /// whether an earlier submission has used it.
     ///
-    /// The first use needs a response from every member. Otherwise, an ordinary submission could
-    /// prevent an older member that is only down for a moment from starting again.
-    async fn can_submit_with(
-        &self,
-        member: &MemberNode,
-        generation: u32,
-        has_begun: fn(&Coordinator) -> Option<bool>,
-    ) -> Result<bool, RequestError> {
-        match self.check_generation(member, generation).await {
-            Ok(()) => {}
-            Err(RequestError::OldMember(_)) => return Ok(false),
-            Err(error) => return Err(error),
+    /// The first run with the newest rules needs a response from every member. Otherwise, an ordinary
+    /// submission could prevent an older member that is only down for a moment from starting again.
+    pub(crate) async fn generation_of_new_runs(&self, member: &MemberNode) -> u32 {
+        if self.check_generation(member, CLAIM_COPIES).await.is_err() {
+            return PREVIOUS_GENERATION;
         }
         let ids: Vec<u64> = member.members.borrow().keys().copied().collect();
-        let is_new = |id: u64| id == member.identity.node || member.supports(id, generation);
-        if ids.into_iter().all(is_new) {
-            return Ok(true);
+        let is_new = |id: u64| id == member.identity.node || member.supports(id, CLAIM_COPIES);
+        let has_begun = |own: &Coordinator| own.replica().has_runs_with_claim_copies().ok();
+        if ids.into_iter().all(is_new) || self.query(has_begun).await.flatten() == Some(true) {
+            return CLAIM_COPIES;
         }
-        Ok(self.query(has_begun).await.flatten() == Some(true))
+        PREVIOUS_GENERATION
     }
 
     /// Returns the lowest generation among the reachable members.

@@ -5,12 +5,10 @@ use std::collections::BTreeSet;
 use tenon_engine::origin::{Starter, StarterKind};
 use tenon_engine::{RunId, Submission, VerifiedOrigin};
 use tenon_fault::{Fault, Result, codes};
-use tenon_intake::{PreparedRun, RunMaterials};
-use tenon_replica::command::ORIGINS;
-use tenon_replica::coordinator::RequestError;
+use tenon_intake::RunMaterials;
 use tenon_replica::replica::RunRecord;
 
-use super::{Handle, MemberNode};
+use super::Handle;
 
 /// The maximum length of a run's namespace in bytes. Each event of the run repeats it.
 const MAX_NAMESPACE_BYTES: usize = 253;
@@ -87,28 +85,6 @@ fn stored_origin(
 }
 
 impl Handle {
-    /// Adds the origin to a run. While the cluster has older coordinators, only the Git event is
-    /// stored, as in their release.
-    pub(crate) async fn attach_origin(
-        &self,
-        member: &MemberNode,
-        prepared: &mut PreparedRun,
-        origin: VerifiedOrigin,
-    ) -> Result<()> {
-        prepared.submission.origin = None;
-        prepared.materials.origin = None;
-        match self.check_generation(member, ORIGINS).await {
-            Ok(()) => prepared.submission.origin = Some(Box::new(origin)),
-            Err(error) if origin.has_listener() => return Err(error.into()),
-            Err(RequestError::OldMember(_)) if origin.has_repository() || origin.from_fork => {
-                prepared.materials.origin = Some(origin);
-            }
-            Err(RequestError::OldMember(_)) => {}
-            Err(error) => return Err(error.into()),
-        }
-        Ok(())
-    }
-
     /// Returns the origin of a run, for decisions that grant access. Blocks the thread.
     pub fn run_origin(&self, run: RunId) -> Result<VerifiedOrigin> {
         let (submission, materials, record) = self.submission(run)?;

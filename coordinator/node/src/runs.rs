@@ -99,7 +99,7 @@ impl Handle {
     async fn start(
         &self,
         mut prepared: PreparedRun,
-        mut origin: VerifiedOrigin,
+        origin: VerifiedOrigin,
         key: Option<IdempotencyKey>,
         only: bool,
         deadline: Instant,
@@ -118,31 +118,18 @@ impl Handle {
         secrets::check_placeholders_are_valid(&prepared, &values)?;
         self.check_secret_size(&prepared.materials).await?;
         let member = self.require_member()?;
-        let is_numbered = self.can_number_runs(&member).await?;
-        if origin.is_overtaken && !self.can_use_warm_caches(&member).await? {
-            // Coordinators before generation 15 know only outdated runs.
-            (origin.is_outdated, origin.is_overtaken) = (true, false);
-        }
-        if !is_numbered {
-            // An older coordinator would store the origin without these fields.
-            origin.commit_url.clear();
-            origin.is_outdated = false;
-        }
         let mut context = prepared.submission.context.take().unwrap_or_default();
-        if is_numbered && self.can_add_context(&member).await? {
-            let run = prepared.submission.run_id;
-            context.url =
-                self.has_public_url().then(|| format!("{}/runs/{run}", self.public_url()));
-            context.generation = self.generation_of_new_runs(&member).await?;
-            context.has_warm_caches =
-                context.generation.is_some() || self.can_use_warm_caches(&member).await?;
-            prepared.submission.context = Some(context);
-        }
+        let run = prepared.submission.run_id;
+        context.url = self.has_public_url().then(|| format!("{}/runs/{run}", self.public_url()));
+        context.generation = Some(self.generation_of_new_runs(&member).await);
+        context.has_warm_caches = true;
+        prepared.submission.context = Some(context);
         self.add_namespace_defaults(&mut prepared.submission).await?;
         origin.correct_labels(&mut prepared.submission.run.metadata_mut().labels);
         let (is_pull_request, pool) = (origin.is_proposal(), origin.pool());
         self.shared.start_pauses.wait(&pool, deadline).await;
-        self.attach_origin(&member, &mut prepared, origin).await?;
+        prepared.submission.origin = Some(Box::new(origin));
+        prepared.materials.origin = None;
         let namespace = history::namespace_of(&prepared.submission);
         self.check_storage_quota(namespace, is_pull_request, key.as_ref()).await?;
         self.add_policies(&mut prepared.submission, deadline).await?;
@@ -150,11 +137,7 @@ impl Handle {
         let seal = move || Ok(Submit::new(now(), prepared, key, handle.options().key.as_ref())?);
         let mut submit = blocking(seal).await?;
         submit.only = only;
-        let command = if is_numbered {
-            Command::from(SubmitNumbered { time: submit.time, submit })
-        } else {
-            Command::from(submit)
-        };
+        let command = Command::from(SubmitNumbered { time: submit.time, submit });
         let began = Instant::now();
         let reply = self.request(command.into(), to_wall_clock(deadline)).await?;
         let Reply::Submitted { run, existing } = reply.into_result()? else {
@@ -234,8 +217,8 @@ impl Handle {
         let rerun = match failed_part {
             Some((mut rerun, files)) => {
                 let member = self.require_member()?;
-                let generation = self.generation_of_new_runs(&member).await?;
-                if generation < Some(tenon_replica::command::CLAIM_COPIES) {
+                if self.generation_of_new_runs(&member).await < tenon_replica::command::CLAIM_COPIES
+                {
                     // Older coordinators repeat all rows of a matrix.
                     rerun.repeat(&rerun.rows.keys().cloned().collect(), &files.objects);
                 }

@@ -1,6 +1,6 @@
 //! Tests of a cluster during an upgrade, when one of its nodes still has an older release.
 
-use serde_json::{Value, json};
+use serde_json::json;
 use tenon_proto::control::v1::cluster_server::{Cluster, ClusterServer};
 use tenon_proto::control::v1::{
     AddMemberRequest, AuditRequest, AuditResponse, BackupChunk, BackupRequest, ClusterStatus,
@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::{Request, Response, Status};
 
-use crate::support::{TestNode, cluster, find_leader, stop, wait_until};
+use crate::support::{TASK_RUN, TestNode, cluster, find_leader, stop, wait_until};
 
 /// A simulated node of an old release, which reports no generation of commands.
 struct OldNode;
@@ -79,11 +79,8 @@ async fn new_commands_are_rejected_until_all_members_are_upgraded() {
         let refused = make(node).await;
         assert_eq!(refused.fault(), (409, "conflict/old-member".to_owned()));
         assert!(refused.text().contains(&nodes[behind].name), "{}", refused.text());
-        let run = node.submit().await;
-        node.post(&format!("/v1/runs/{run}/cancel"), json!({})).await;
-        assert_eq!(node.wait_for_run_status(&run, "cancelled").await["number"], Value::Null);
-        let kept = node.ask("DELETE", &format!("/v1/runs/{run}?force=true"), &Value::Null).await;
-        assert_eq!(kept.fault(), (409, "conflict/old-member".to_owned()));
+        let submitted = node.post("/v1/runs", json!({"manifest": TASK_RUN})).await;
+        assert_eq!(submitted.fault(), (409, "conflict/old-member".to_owned()));
     }
 
     serving.shutdown().await;
@@ -106,7 +103,6 @@ async fn numbers_continue_on_all_members_while_one_does_not_answer() {
     };
     let leader = find_leader(&nodes).await;
     let (follower, stopped) = ((leader + 1) % 3, (leader + 2) % 3);
-    // The first number needs an answer from every member.
     let first = wait_until("a number", async || next_number(&nodes[leader]).await).await;
     assert_eq!(first, 1);
     nodes[stopped].stop().await;

@@ -89,7 +89,6 @@ impl Api {
         let value = encode_value(&request)?;
         if !repository.is_empty() {
             context.caller = as_operator(&context.caller)?;
-            self.node.check_review_support().await?;
         }
         let owner = self.find_secret_owner(namespace, repository, &context).await?;
         context.caller.add_audit_detail(format!("Secret {name}, key {key}"));
@@ -118,7 +117,6 @@ impl Api {
                 .field("repository"));
         }
         let owner = self.find_secret_owner("", &repository, &context).await?;
-        self.node.check_repository_rules_support().await?;
         context.caller.add_audit_detail(format!("Secret {name}, limits {:?}", limits.to_string()));
         let set_limits = |stored: Option<Value>| {
             let secret = stored.or_else(|| create.then(|| new_secret(&owner, &name)));

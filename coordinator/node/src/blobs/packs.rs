@@ -95,9 +95,8 @@ impl Handle {
 
     /// Lets `holder` write new packs. Returns no grants if the cluster stores no packs.
     pub async fn create_packs(&self, holder: Option<&Holder>, count: usize) -> Result<PackGrants> {
-        let member = self.require_member()?;
-        // Older releases cannot read packs.
-        if !self.has_object_store() || self.generation_of_new_runs(&member).await?.is_none() {
+        self.require_member()?;
+        if !self.has_object_store() {
             return Ok(PackGrants::default());
         }
         self.create_grants(holder, PackAccess::Write, (0..count).map(|_| new_name()).collect())

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use serde::Deserialize as _;
 use tenon_fault::{Fault, Result, codes};
 use tenon_limits::Limit;
-use tenon_replica::command::LISTENERS;
 use tenon_replica::wall_clock::now;
 use tenon_triggers::Request;
 use tokio::time::Instant;
@@ -21,12 +20,6 @@ const MAX_WAITING_DELIVERIES: Limit = Limit::count("a listener", 10_000, "waitin
 const MAX_WAITING_BYTES: Limit = Limit::bytes("the waiting deliveries of a listener", 64 << 20);
 
 impl Handle {
-    /// Fails while the cluster has a coordinator that does not know listeners.
-    pub async fn check_listener_support(&self) -> Result<()> {
-        let member = self.require_member()?;
-        Ok(self.check_generation(&member, LISTENERS).await?)
-    }
-
     /// Stores a request as a delivery, and returns its ID once a majority has stored it. Returns
     /// `None` if no trigger authenticates the request. `has_token` says whether a submitter sent it.
     pub async fn receive_request(
@@ -78,7 +71,6 @@ impl Handle {
         new: &ListenerDelivery,
         deadline: Instant,
     ) -> Result<()> {
-        self.check_listener_support().await?;
         let key = listener.delivery_key(&new.delivery.id);
         match self.change_object(stored::change(key.clone(), new, 0)?, deadline).await {
             Err(fault) if fault.code() == codes::CONFLICT_OBJECT_EXISTS => {}

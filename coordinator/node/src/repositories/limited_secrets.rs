@@ -8,7 +8,6 @@ use serde_json::{Value as Json, json};
 use tenon_engine::VerifiedOrigin;
 use tenon_fault::{Fault, Result};
 use tenon_intake::{PreparedRun, RunMaterials, SecretLimits};
-use tenon_replica::command::REPOSITORY_RULES;
 use tenon_tekton::Object;
 
 use super::keys::{REPOSITORY_SECRET, repository_scope};
@@ -59,13 +58,6 @@ pub(crate) fn repeat_approvals(materials: &RunMaterials, objects: &mut [Object])
 }
 
 impl Handle {
-    /// Fails if a coordinator has an older release, which knows neither limited Secrets nor schedules
-    /// that follow a repository.
-    pub async fn check_repository_rules_support(&self) -> Result<()> {
-        let member = self.require_member()?;
-        Ok(self.check_generation(&member, REPOSITORY_RULES).await?)
-    }
-
     /// Returns the names and limits of a repository's limited Secrets.
     pub(super) async fn read_secret_limits(
         &self,

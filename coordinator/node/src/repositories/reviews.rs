@@ -22,9 +22,6 @@ use super::outcome::DeliveryOutcome;
 use super::{RepositoryWorker, StepError, change_deadline};
 use crate::{Handle, ObjectChange, stored};
 
-/// The first [`GENERATION`](tenon_replica::command::GENERATION) whose leaders know reviews, approved
-/// contributors and the Secrets of repositories.
-const REVIEWS_GENERATION: u32 = 10;
 /// The maximum number of waiting pull requests that are listed for each repository. If there are
 /// more, the oldest ones are removed from the list.
 const MAX_HELD_REQUESTS: usize = 200;
@@ -34,13 +31,6 @@ const MAX_HELD_DELIVERIES: usize = 10;
 const MAX_HISTORIES: usize = 2_000;
 
 impl Handle {
-    /// Fails if a coordinator has an older release, which would ignore reviews, approved
-    /// contributors and the Secrets of repositories when it is the leader.
-    pub async fn check_review_support(&self) -> Result<()> {
-        let member = self.require_member()?;
-        Ok(self.check_generation(&member, REVIEWS_GENERATION).await?)
-    }
-
     /// Lets all later pull requests of a contributor start runs without an approval.
     pub async fn approve_contributor(
         &self,

@@ -107,15 +107,8 @@ impl Handle {
         if files.has_unsafe_text && !self.can_authors_write(trigger).await? {
             return Ok(Err(vec![failed_result(&selected_run.name, AUTHOR_NEEDS_WRITE_PERMISSION)]));
         }
-        let submit = |details| self.submit_files(trigger, selected_run, &files, details);
-        let started = match submit(commit_details(trigger.checkout, trigger.event)).await {
-            // During an upgrade, the run starts without the details that older coordinators cannot
-            // store.
-            Err(fault) if fault.code() == codes::CONFLICT_OLD_MEMBER => {
-                submit(CommitDetails::default()).await
-            }
-            started => started,
-        };
+        let details = commit_details(trigger.checkout, trigger.event);
+        let started = self.submit_files(trigger, selected_run, &files, details).await;
         let is_oversized = match &started {
             Ok(started) => started.run.reason == tenon_tekton::budget::LIMIT_EXCEEDED,
             Err(fault) => fault.code() == tenon_tekton::codes::TOO_LARGE_EXPANSION,
@@ -220,10 +213,6 @@ impl Handle {
             request.check_may_reach_credentials()?;
         }
         let origin = verified_origin(trigger, &selected_run.name, files.has_params_of_comment);
-        if origin.has_params_of_submitter {
-            // Older coordinators would give the run all rights of its branch.
-            self.check_repository_rules_support().await?;
-        }
         self.set_metadata(&mut prepared, trigger, selected_run, &origin)?;
         Ok((prepared, origin))
     }

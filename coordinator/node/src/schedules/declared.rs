@@ -11,7 +11,6 @@ use tenon_checks::{Head, Record};
 use tenon_fault::Result;
 use tenon_forge::{Repository, hash};
 use tenon_intake::as_code::SCHEDULE_ANNOTATION;
-use tenon_replica::command::DECLARED_SCHEDULES;
 use tenon_replica::replica::ObjectKey;
 use tenon_replica::wall_clock::now;
 use tenon_schedule::Schedule;
@@ -113,8 +112,6 @@ impl Handle {
         if known.digest == digest(repository, schedules) && !heads.iter().any(is_other_commit) {
             return Ok(());
         }
-        let member = self.require_member()?;
-        self.check_generation(&member, DECLARED_SCHEDULES).await?;
 
         let revision = self.fetch_revision(repository, "").await?;
         let sources = revision.sources();

@@ -46,7 +46,6 @@ impl Api {
             name => name.to_owned(),
         };
         context.caller.add_audit_detail(format!("connection {name}"));
-        self.before_deadline(&context, self.node.check_connection_support()).await?;
         self.barrier(&context).await?;
         let previous = self.node.read_connection(&name).await?;
         if previous.is_none() && request.must_exist {

@@ -75,7 +75,6 @@ impl Api {
         let verb = if review.approved { "approved" } else { "rejected" };
         let detail = format!("{verb} pull request {} at {}", request.number, held.event.commit);
         context.caller.add_audit_detail(detail);
-        self.node.check_review_support().await?;
         if request.always {
             self.approve_author(&repository, &held, &review, &context).await?;
         }

@@ -147,7 +147,6 @@ impl Api {
             ..SubmitRequest::default()
         };
         if let Some(post) = &schedule.post {
-            self.node.check_listener_support().await?;
             self.barrier(&context).await?;
             self.node.create_scheduled_delivery(&schedule, post, "").await?;
         } else if schedule.source.is_none() {
@@ -201,7 +200,6 @@ impl Api {
                 .hint("omit the namespace if you specify a repository")
                 .field("namespace"));
         }
-        self.node.check_repository_rules_support().await?;
         let fetch = self.node.fetch_revision(&repository, &request.git_ref);
         let revision = self.before_deadline(context, fetch).await?;
         let is_operator = context.caller.is_operator_of(&repository.namespace);

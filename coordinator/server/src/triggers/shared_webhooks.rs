@@ -211,12 +211,6 @@ impl Api {
         if !users.iter().any(|user| webhook.serves(user)) {
             return Ok(());
         }
-        if let Err(error) =
-            self.before_deadline(context, self.node.check_connection_support()).await
-        {
-            tracing::warn!(webhook = webhook.path, %error, "cannot keep the webhook of a GitHub App");
-            return Ok(());
-        }
         // The App's key counts as verified if another repository or connection has the same key,
         // unless the operator of a single namespace has added it.
         webhook.is_verified |=

@@ -14,7 +14,6 @@ mod webhook;
 
 use tenon_fault::Result;
 use tenon_forge::{Connection, ConnectionState, Repository};
-use tenon_replica::command::CONNECTIONS;
 use tenon_replica::replica::ObjectKey;
 
 pub use self::discovery::derive_name;
@@ -42,12 +41,6 @@ pub fn connection_state_key(name: &str) -> ObjectKey {
 }
 
 impl Handle {
-    /// Fails while the cluster has a coordinator that does not know connections.
-    pub async fn check_connection_support(&self) -> Result<()> {
-        let member = self.require_member()?;
-        Ok(self.check_generation(&member, CONNECTIONS).await?)
-    }
-
     /// Returns the settings of a connection, or `None` if it does not exist.
     pub async fn read_connection(&self, name: &str) -> Result<Option<Connection>> {
         let key = connection_key(name);

@@ -8,6 +8,9 @@
 /// [`super::Command::generation`].
 pub const GENERATION: u32 = 17;
 
+/// The generation of the previous release. Older coordinators cannot be members of the same cluster.
+pub const PREVIOUS_GENERATION: u32 = 16;
+
 /// The version of the Raft command set that introduced executors for custom tasks.
 pub const EXECUTORS: u32 = 3;
 
@@ -54,10 +57,6 @@ pub const ORIGINS: u32 = 11;
 /// The version of the Raft command set in which a login ends with the session that has confirmed it.
 pub const LIMITED_LOGINS: u32 = 11;
 
-/// The version of the Raft command set whose leaders know limited Secrets, and schedules that follow
-/// a repository.
-pub const REPOSITORY_RULES: u32 = 12;
-
 /// The version of the Raft command set that introduced the numbers of runs.
 pub const RUN_NUMBERS: u32 = 13;
 
@@ -80,12 +79,6 @@ pub const TASK_CACHE_LIMITS: u32 = 16;
 
 /// The version of the Raft command set whose leaders process the deliveries of EventListeners.
 pub const LISTENERS: u32 = 16;
-
-/// The version of the Raft command set whose coordinators know the connections to organisations.
-pub const CONNECTIONS: u32 = 16;
-
-/// The version of the Raft command set whose leaders know the schedules in the files of repositories.
-pub const DECLARED_SCHEDULES: u32 = 16;
 
 /// The version of the Raft command set in which tasks can work on copies of their claims.
 pub const CLAIM_COPIES: u32 = 17;
