@@ -7,7 +7,7 @@ use futures_util::future::BoxFuture;
 use tenon_consensus::Status;
 use tenon_engine::Time;
 use tenon_fault::{Fault, Result, codes};
-use tenon_proto::agent::v1::{AgentMessage, Hello};
+use tenon_proto::agent::v1::Hello;
 use tenon_proto::raft::v1::Header;
 use tenon_replica::SessionId;
 use tenon_replica::coordinator::{Coordinator, Request, RequestError, RequestResult};
@@ -160,12 +160,6 @@ impl Handle {
         let (reply, session) = oneshot::channel();
         member.users.send(ApplyInput::Attach { hello, to_agent, session: reply }).await.ok()?;
         Some((session.await.ok()?, messages))
-    }
-
-    /// Forwards a message from an agent in a session. Waits if too many messages are queued.
-    /// Returns `false` if the node has stopped.
-    pub async fn forward_agent_message(&self, session: SessionId, message: AgentMessage) -> bool {
-        self.forward(ApplyInput::Said(session, message)).await
     }
 
     /// Forwards a message from a session to the apply thread. Returns `false` if the node has

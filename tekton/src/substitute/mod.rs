@@ -141,11 +141,6 @@ impl<'b> Replacements<'b> {
         self.objects.get(key)
     }
 
-    /// Returns the names of all string variables in any order.
-    pub fn string_keys(&self) -> impl Iterator<Item = &str> {
-        self.strings.keys().map(String::as_str)
-    }
-
     /// Returns the names of all array variables in any order.
     pub fn array_keys(&self) -> impl Iterator<Item = &str> {
         self.arrays.keys().map(String::as_str)

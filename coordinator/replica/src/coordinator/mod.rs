@@ -192,11 +192,6 @@ impl Coordinator {
         &self.replica
     }
 
-    /// Returns mutable access to the replicated state, for use before the coordinator starts.
-    pub fn replica_mut(&mut self) -> &mut Replica {
-        &mut self.replica
-    }
-
     /// Returns the agents that are connected to this coordinator.
     pub fn agents(&self) -> impl Iterator<Item = &Hello> {
         self.duties.agents()
