@@ -2,12 +2,14 @@
 //! --bootstrap`.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tenon_client::connect::urls;
 use tenon_commands::args::InitArgs;
 use tenon_commands::exit::{Exit, Failure};
 use tenon_commands::{machine, secrets_key, terminal};
+use tenon_git::GitState;
 use tenon_node::{ClusterChange, Handle, Node, NodeOptions};
 use tokio::time::Instant;
 
@@ -50,7 +52,8 @@ pub fn init(args: &InitArgs) -> Result<Exit, Failure> {
         )?;
         let fingerprint = key.fingerprint();
         let usual = NodeOptions::new(data_dir.clone(), &name, &url);
-        let node = Node::start(NodeOptions { key: Some(key), ..usual }, runtime.handle().clone())?;
+        let options = NodeOptions { key: Some(key), ..usual };
+        let node = Node::start(options, Arc::new(GitState::default()), runtime.handle().clone())?;
         let created = runtime.block_on(create_secured_cluster(&node.handle()));
         let remembered = secrets_key::store_fingerprint(&data_dir, &fingerprint);
         let stopped = node.stop().map_err(Failure::from);

@@ -11,6 +11,7 @@ use tenon_commands::exit::{Exit, Failure};
 use tenon_commands::references::resolver_options::{CredentialSources, login, settings};
 use tenon_commands::remote::needs_cluster;
 use tenon_commands::{joining, log, machine, notify, secrets_key, signals, terminal};
+use tenon_git::{GitService, GitState};
 use tenon_node::references::ReferenceSettings;
 use tenon_node::{ClusterChange, Handle, Node, Readiness, TLS_DIR, certificate_hosts};
 use tenon_reporter::otlp::{
@@ -102,7 +103,10 @@ pub fn coordinator(
     };
     runtime.block_on(Node::check_for_copy(&options)).map_err(|it| explain(it.into()))?;
     let url = options.url.clone();
-    let node = Node::start(options, runtime.handle().clone()).map_err(|it| explain(it.into()))?;
+    let git = GitState::default();
+    let node = Node::start(options, Arc::new(git.clone()), runtime.handle().clone())
+        .map_err(|it| explain(it.into()))?;
+    let git = git.connect(node.handle().as_cluster());
     let startup = Startup {
         args,
         data_dir: &data_dir,
@@ -111,7 +115,7 @@ pub fn coordinator(
         servers,
         sign_in,
     };
-    let result = runtime.block_on(serve_until_stopped(&startup, &node, listener, &url));
+    let result = runtime.block_on(serve_until_stopped(&startup, &node, git, listener, &url));
     // `stop` can also fail, because it writes unsaved data. If both steps fail, the first error is
     // returned, because it has caused the second one.
     let stopped = node.stop().map_err(Failure::from);
@@ -153,6 +157,7 @@ fn cannot_listen(place: &str, error: &std::io::Error) -> Failure {
 async fn serve_until_stopped(
     startup: &Startup<'_>,
     node: &Node,
+    git: GitService,
     listener: TcpListener,
     url: &str,
 ) -> Result<Exit, Failure> {
@@ -183,9 +188,10 @@ async fn serve_until_stopped(
     if identity.is_some() {
         tasks.spawn(handle.clone().process_admin_resets());
     }
-    tasks.spawn(handle.clone().process_repository_events());
-    tasks.spawn(handle.clone().process_listener_deliveries());
-    tasks.spawn(handle.clone().start_scheduled_runs());
+    tasks.spawn(handle.clone().measure_machine());
+    tasks.spawn(git.clone().process_repository_events());
+    tasks.spawn(git.clone().process_listener_deliveries());
+    tasks.spawn(git.clone().start_scheduled_runs());
     let backend = args.otlp_endpoint.as_deref();
     if let Some(exporter) = create_exporter(Signal::Traces, backend, SpanExporter::new)? {
         tasks.spawn(handle.clone().export_traces(exporter));
@@ -230,7 +236,7 @@ async fn serve_until_stopped(
         true => options,
         false => ServerOptions { pages: tenon_web::router(args.web_dir.clone()), ..options },
     };
-    let serving = serve(handle.clone(), listener, options, shutdown.clone());
+    let serving = serve(handle.clone(), git, listener, options, shutdown.clone());
     tokio::pin!(serving);
     let background = join_and_renew_certificates(startup, &handle, identity, web_certificate, url);
     tokio::pin!(background);

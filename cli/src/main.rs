@@ -14,7 +14,8 @@ use std::process::ExitCode;
 
 use mimalloc::MiMalloc;
 use tenon_commands::CoordinatorCommands;
-use tenon_node::parser::{PARSER_COMMAND, run_parser};
+use tenon_git::GitState;
+use tenon_service::parser::{PARSER_COMMAND, run_parser};
 
 /// The memory allocator of the program. A coordinator allocates and frees many small objects on
 /// several threads. mimalloc is faster at this than the allocator of the C library, and returns
@@ -25,7 +26,7 @@ static ALLOCATOR: MiMalloc = MiMalloc;
 fn main() -> ExitCode {
     // This command is hidden, because only coordinators use it.
     if std::env::args_os().nth(1).is_some_and(|first| first == PARSER_COMMAND) {
-        return run_parser();
+        return run_parser(&tenon_node::parser_jobs(&GitState::default()));
     }
     tenon_commands::main(&CoordinatorCommands {
         run: coordinator::coordinator,

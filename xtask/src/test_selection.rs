@@ -197,6 +197,7 @@ mod tests {
             ),
             ("--changed HEAD", "agent/src/lib.rs", "tenon-agent {Docker, Packages}"),
             ("--changed", "coordinator/local/src/lib.rs", "tenon-local tenon-node {}"),
+            ("--changed", "coordinator/git/src/lib.rs", "tenon-git {}"),
             ("--changed", "tests/web/world.js", "tenon-web {Browser, Docker, Programs}"),
             ("--changed", "README.md", " {}"),
             ("--changed", "Cargo.lock", everything),

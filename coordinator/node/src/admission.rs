@@ -20,11 +20,12 @@ use tenon_kubernetes::path::ObjectPath;
 use tenon_kubernetes::write::{self, NewObjectValues, ValidatedObject};
 use tenon_kubernetes::{Status, body, secrets};
 use tenon_replica::wall_clock::now;
+use tenon_service::json_size::estimate_size;
+use tenon_service::parser::{Job, NoQuestion, Worker};
+use tenon_service::settings;
+use tenon_service::settings::{DEFAULTS_CONFIG_MAP, FLAGS_CONFIG_MAP, TEKTON_NAMESPACE};
 
-use crate::json_size::estimate_size;
 use crate::namespace_defaults::{NAMESPACE_KIND, find_invalid_default};
-use crate::parser::{Job, NoQuestion, Worker};
-use crate::settings::{self, DEFAULTS_CONFIG_MAP, FLAGS_CONFIG_MAP, TEKTON_NAMESPACE};
 use crate::{Handle, policies};
 
 /// The maximum estimated memory, in bytes, of a Kubernetes object that a client creates or changes.

@@ -1,26 +1,11 @@
 //! Conversion of a node's data to the types that the API returns.
 
-use tenon_common::shown::summary_with_origin;
 use tenon_consensus::{PeerState, Role, Status};
 use tenon_engine::explain::Explanation;
 use tenon_engine::plan;
-use tenon_proto::control::v1::{ExplainRunResponse, Member as WireMember, Run, TaskExplanation};
+use tenon_proto::control::v1::{ExplainRunResponse, Member as WireMember, TaskExplanation};
 use tenon_replica::replica::{Member, RunRecord};
-
-/// Converts the record of a run to the summary that the API returns.
-pub(crate) fn to_api_run(record: &RunRecord) -> Run {
-    let origin = record.origin();
-    let mut run = Run {
-        rerun_of: record.rerun_of.map(|run| run.to_string()),
-        last_seq: record.last_seq,
-        ..summary_with_origin(&record.summary, &record.labels, &origin)
-    };
-    // A patch or a Pipeline can have changed the label by which clients select main branches.
-    if origin.verified_main_branch().is_some() {
-        origin.correct_labels(&mut run.labels);
-    }
-    run
-}
+use tenon_service::to_api_run;
 
 /// Returns the state of each task of a run, and what it is waiting for.
 pub(crate) fn to_api_explanation(

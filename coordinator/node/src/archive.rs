@@ -19,10 +19,10 @@ use tenon_replica::archive::{
 };
 use tenon_replica::command::{Command, Retain, RetentionChange};
 use tenon_replica::wall_clock::now;
+use tenon_service::{EventSource, blocking};
 
 use super::membership::stopping_error;
-use super::{EventSource, Handle, MemberNode};
-use crate::blocking;
+use super::{Handle, MemberNode};
 
 /// The number of archived parts, segments and lists of segments that are cached in memory. Readers of
 /// old events usually need the same one several times.
@@ -230,7 +230,7 @@ impl Handle {
                 return Ok(());
             }
             let shelf = member.identity.cluster.clone();
-            let (events, store) = (member.event_source(), archive.clone());
+            let (events, store) = (member.state.events(), archive.clone());
             let name = name(&shelf, part);
             let first = (part * RECORDS).max(1).max(needed);
             blocking(move || store.store_part(&name, &events, first, end)).await?;

@@ -17,17 +17,17 @@ use tenon_limits::{Limit, Pool};
 use tenon_replica::command::{Cancel, IdempotencyKey};
 use tenon_replica::replica::ObjectKey;
 use tenon_replica::wall_clock::now;
+use tenon_service::blocking;
+use tenon_service::namespace_slots::run_in_slot;
+use tenon_service::origins::trusted_origin;
+use tenon_service::parser::{NoQuestion, PrepareNestedRun};
 use tenon_tekton::budget::LIMIT_EXCEEDED;
 use tenon_tekton::codes::TOO_LARGE_EXPANSION;
 use tenon_webclient::AllowedHosts;
 use tokio::time::{Instant, timeout_at};
 
 use super::Handle;
-use super::origins::trusted_origin;
-use crate::blocking;
-use crate::namespace_slots::run_in_slot;
 use crate::oversized_children::OversizedChildren;
-use crate::parser::{NoQuestion, PrepareNestedRun};
 
 const MAX_STARTS: Limit = Limit::count("a coordinator", 4, "starts of nested runs");
 const MAX_STARTS_PER_POOL: Limit =

@@ -148,7 +148,7 @@ async fn read_events(member: &MemberNode, receiver: &mut impl EventReceiver, fro
     if from < first {
         return receiver.skip_deleted_records(first);
     }
-    let events = member.event_source();
+    let events = member.state.events();
     let read = tokio::task::spawn_blocking(move || events.read(from, BATCH_BYTES)).await;
     let taken = match read {
         Ok(Ok(records)) => match records.last() {

@@ -19,11 +19,11 @@ use tenon_replica::threads::raft_thread::RaftInput;
 use tenon_replica::threads::status::StateView;
 use tenon_replica::threads::storage::DiskFigures;
 use tenon_replica::wall_clock::now;
+use tenon_service::blocking;
 use tokio::time::Instant;
 
 use super::membership::stopping_error;
 use super::{Handle, MemberNode};
-use crate::blocking;
 use crate::node::Shared;
 
 /// The interval between checks of all members' disks.

@@ -15,6 +15,7 @@ use tenon_replica::metrics::Metrics;
 use tenon_replica::replica::{Changes, Reply};
 use tenon_replica::threads::apply_thread::{ApplyInput, SessionMessage};
 use tenon_replica::threads::raft_thread::RaftInput;
+use tenon_service::EventSource;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::membership::not_a_member_error;
@@ -246,6 +247,11 @@ impl Handle {
     /// this coordinator's address.
     pub fn has_public_url(&self) -> bool {
         self.options().public_url.is_some()
+    }
+
+    /// Returns read access to the event log of this coordinator.
+    pub fn events(&self) -> EventSource {
+        self.member().map_or_else(EventSource::empty, |member| member.state.events())
     }
 
     /// Returns a list of the recent changes of runs and stored objects, with the log index of the

@@ -4,30 +4,17 @@ use tenon_engine::AttemptId;
 use tenon_fault::{Fault, Result, codes};
 use tenon_id_tokens::{AttemptIdentity, Issuer};
 use tenon_replica::Coordinator;
-use tenon_replica::command::ID_TOKEN_ISSUER;
-use tenon_replica::replica::ObjectKey;
+use tenon_service::id_tokens::{issuer_key, read_issuer};
+use tenon_service::{blocking, stored};
 use tokio::time::Instant;
 
 use super::Handle;
 use super::membership::stopping_error;
-use crate::{blocking, stored};
-
-fn issuer_key() -> ObjectKey {
-    ObjectKey::new(ID_TOKEN_ISSUER, "", "issuer")
-}
 
 impl Handle {
     /// Returns the settings and keys for ID tokens, which are empty until an admin sets them.
     pub async fn id_token_issuer(&self) -> Result<Issuer> {
-        Ok(self.read_issuer().await?.0)
-    }
-
-    async fn read_issuer(&self) -> Result<(Issuer, u64)> {
-        let Some(stored) = stored::read::<Issuer>(self.clone(), issuer_key()).await? else {
-            return Ok((Issuer::default(), 0));
-        };
-        let unreadable = || Fault::internal("cannot parse the stored settings for ID tokens");
-        Ok((stored.value.ok_or_else(unreadable)?, stored.version))
+        Ok(read_issuer(self.clone()).await?.0)
     }
 
     /// Changes the settings or keys for ID tokens, and returns the result. If another request
@@ -39,7 +26,7 @@ impl Handle {
     ) -> Result<Issuer> {
         self.read_barrier(deadline).await?;
         loop {
-            let (known, version) = self.read_issuer().await?;
+            let (known, version) = read_issuer(self.clone()).await?;
             let mut issuer = known.clone();
             change(&mut issuer)?;
             if issuer == known {
@@ -91,7 +78,8 @@ impl Handle {
         if let Some(origin) =
             identity.origin.as_mut().filter(|it| it.repository_id.is_empty() && !it.has_listener())
         {
-            origin.repository_id = self.fetch_repository_id(origin).await?;
+            origin.repository_id =
+                self.repositories().fetch_repository_id(self.as_cluster(), origin).await?;
         }
         Ok(())
     }

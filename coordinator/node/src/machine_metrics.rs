@@ -12,11 +12,11 @@ use tenon_replica::archive::RECORDS;
 use tenon_replica::metrics::MachineMeasurement;
 use tenon_replica::replica::ObjectKey;
 use tenon_reporter::otlp::{MetricsExporter, interval};
+use tenon_service::stored;
 use tenon_trust::CertificateExpiries;
 use tokio::time::Instant;
 
 use super::Handle;
-use crate::stored;
 
 /// The interval between measurements of the machine's resources.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(15);
@@ -33,7 +33,7 @@ struct LastBackup {
 
 impl Handle {
     /// Measures the machine and the cluster regularly, until the node stops.
-    pub(crate) async fn measure_machine(self) {
+    pub async fn measure_machine(self) {
         tokio::join!(self.measure_resources(), self.measure_cluster());
     }
 
@@ -45,7 +45,11 @@ impl Handle {
                 disk_free: disk.map(|disk| disk.free),
                 disk_size: disk.map(|disk| disk.total),
                 archive_backlog: self.archive_backlog().await,
-                connection_warnings: self.count_connections_with_warnings().await.unwrap_or(0),
+                connection_warnings: self
+                    .repositories()
+                    .count_connections_with_warnings(self.as_cluster())
+                    .await
+                    .unwrap_or(0),
                 certificates: expiry_seconds(&self.certificate_expiries()),
                 last_backup: self.last_backup().await.unwrap_or_else(|error| {
                     tracing::debug!(%error, "cannot read the time of the last backup");

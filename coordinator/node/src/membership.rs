@@ -23,12 +23,12 @@ use tenon_replica::entry;
 use tenon_replica::replica::{Member, Reply};
 use tenon_replica::threads::raft_thread::RaftInput;
 use tenon_replica::wall_clock::now;
+use tenon_service::{blocking, to_wall_clock};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::identity::Identity;
 use super::{Handle, MemberNode, transport};
-use crate::blocking;
 
 /// The interval at which the Raft status is read while waiting for a change.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -495,10 +495,4 @@ pub(crate) fn not_a_member_error() -> Fault {
 
 pub(crate) fn stopping_error() -> Fault {
     Fault::new(codes::UNAVAILABLE_STOPPING, "the node is stopping")
-}
-
-/// Converts a deadline to wall-clock time.
-pub(crate) fn to_wall_clock(deadline: Instant) -> tenon_engine::Time {
-    let left = deadline.saturating_duration_since(Instant::now()).as_millis();
-    now().plus_millis(i64::try_from(left).unwrap_or(i64::MAX / 2))
 }

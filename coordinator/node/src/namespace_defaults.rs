@@ -15,9 +15,10 @@ use tenon_replica::Coordinator;
 use tenon_replica::command::CLAIM_COPIES;
 use tenon_replica::history::namespace_of;
 use tenon_replica::replica::ObjectKey;
+use tenon_service::blocking;
 use tenon_tekton::k8s::ObjectMeta;
 
-use crate::{Handle, blocking};
+use crate::Handle;
 
 /// The kind of the objects that contain the defaults.
 pub(crate) const NAMESPACE_KIND: &str = "Namespace";

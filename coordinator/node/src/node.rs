@@ -39,14 +39,16 @@ use tenon_replica::threads::raft_thread::RaftInput;
 use tenon_replica::threads::status::CoordinatorStatus;
 use tenon_replica::threads::{Inboxes, RunningThreads, ThreadConnections};
 use tenon_replica::{Error, Result, entry};
+use tenon_service::namespace_slots::new_slots;
+use tenon_service::parser::ParserPool;
+use tenon_service::{ClusterState, Repositories};
 use tenon_store::SledStore;
 use tenon_trust::SharedIdentity;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::Stream;
 
 use crate::audit::Audit;
-use crate::namespace_slots::new_slots;
-use crate::parser::ParserPool;
+use crate::services::parser_jobs;
 use crate::{
     NodeOptions, blobs, command_support, disk, full_disks, pools, quotas, references, retention,
     transport,
@@ -110,14 +112,9 @@ pub(crate) struct Shared {
     pub(crate) first_check: blobs::FirstCheck,
     pub(crate) verifications: blobs::Verifications,
     pub(crate) storage_cache: quotas::StorageCache,
-    pub(crate) listeners: crate::listeners::ListenerIndex,
     pub(crate) object_sizes: crate::object_sizes::ObjectSizes,
     pub(crate) parsers: ParserPool,
-    pub(crate) forge_tokens: crate::repositories::tokens::TokenCache,
-    /// Limits the commits that are read for requests and schedules at the same time.
-    pub(crate) fetch_slots: Pool<String>,
-    /// Limits the webhook deliveries with large pipeline files that are in memory at the same time.
-    pub(crate) delivery_slots: Pool<String>,
+    pub(crate) repositories: Arc<dyn Repositories>,
     /// Limits the runs whose remote references are fetched at the same time.
     pub(crate) reference_slots: Pool<String>,
     /// The runs that occupy one of `reference_slots`, or wait for one.
@@ -137,6 +134,8 @@ pub(crate) struct Shared {
 pub struct MemberNode {
     /// The node's identity in the cluster.
     pub identity: Identity,
+    /// The parts of the state that repositories, schedules and listeners read too.
+    pub(crate) state: Arc<ClusterState>,
     /// The index of all runs.
     pub index: RunIndex,
     /// An index that finds runs by the names of their objects.
@@ -177,7 +176,11 @@ pub struct MemberNode {
 impl Node {
     /// Starts a node. If it belongs to no cluster yet, it waits for [`Handle::init`] or
     /// [`Handle::adopt`]. Network tasks run on `runtime`.
-    pub fn start(options: NodeOptions, runtime: tokio::runtime::Handle) -> Result<Node> {
+    pub fn start(
+        options: NodeOptions,
+        repositories: Arc<dyn Repositories>,
+        runtime: tokio::runtime::Handle,
+    ) -> Result<Node> {
         let data_disk = DataDisk::open(&options)?;
         let disk = data_disk.mount();
         let identity = Identity::read(&*disk, &options.data_dir)?;
@@ -202,12 +205,9 @@ impl Node {
             first_check: blobs::FirstCheck::default(),
             verifications: blobs::Verifications::default(),
             storage_cache: quotas::StorageCache::default(),
-            listeners: Default::default(),
             object_sizes: Default::default(),
-            parsers: ParserPool::new(options.parser_program.clone()),
-            forge_tokens: Default::default(),
-            fetch_slots: new_slots(),
-            delivery_slots: new_slots(),
+            parsers: ParserPool::new(options.parser_program.clone(), parser_jobs(&*repositories)),
+            repositories,
             reference_slots: new_slots(),
             resolving: Mutex::default(),
             web_client: OnceLock::new(),
@@ -403,8 +403,17 @@ impl Shared {
                 standing: standing.clone(),
             },
         )?;
+        let state = Arc::new(ClusterState {
+            index: index.clone(),
+            objects: objects.clone(),
+            changes: changes.clone(),
+            events: events.clone(),
+            key: options.key.clone(),
+            encrypted_kinds: self.repositories.encrypted_kinds(),
+        });
         let member = MemberNode {
             identity,
+            state,
             index,
             names,
             artifacts,

@@ -9,29 +9,21 @@ use serde::Deserialize;
 use serde_json::Value;
 use tenon_fault::{Fault, Result, codes};
 use tenon_replica::replica::{ChangedSubject, ObjectKey, ObjectRecord};
+use tenon_service::object_keys::{DELIVERY, REPOSITORY};
+use tenon_service::{ObjectChange, ReadState as _, blocking, is_definition, json_size};
 
-use crate::object_keys::{DELIVERY, REPOSITORY};
-use crate::objects::ENCRYPTED_KINDS;
-use crate::{Handle, ObjectChange, blocking, json_size};
+use crate::Handle;
 
 /// The estimated memory, in bytes, of an object without its content.
 const OBJECT_BYTES: usize = 1 << 10;
 /// The estimated memory, in bytes, of a definition without its text and its labels. It covers the
 /// parsed name and the keys in the watch cache.
 const DEFINITION_BYTES: usize = 4 << 10;
-/// The default limit of a namespace for the objects of one kind, in bytes.
-pub const NAMESPACE_OBJECT_BYTES: usize = 32 << 20;
 /// The limit of the cluster, as a multiple of the limit of a namespace.
 pub const FULL_NAMESPACES: usize = 16;
 /// The limits of a namespace and of the cluster for definitions, as multiples of the limit of a
 /// namespace for other kinds.
 const DEFINITION_LIMIT_FACTORS: (usize, usize) = (4, 32);
-
-/// Returns whether the objects of a kind are definitions. A definition stays in memory only as text
-/// with parsed labels, so no code may parse all of them at once.
-pub fn is_definition(kind: &str) -> bool {
-    ["Pipeline", "Task", "StepAction"].contains(&kind)
-}
 
 /// The sizes of the stored objects, for each kind that was written since the coordinator started.
 /// Each kind has its own lock, because its first check reads all of its objects.
@@ -74,7 +66,9 @@ impl Handle {
             let sizes = Arc::clone(kinds.entry(change.key.kind.clone()).or_default());
             drop(kinds);
             let json = serde_json::to_vec(&change.content).map_err(Fault::internal)?;
-            let size = ObjectSize::new(&change.key, &json, change.content.as_ref());
+            let is_encrypted = handle.state()?.is_encrypted(&change.key.kind);
+            let decrypted = change.content.as_ref().filter(|_| is_encrypted);
+            let size = ObjectSize::new(&change.key, &json, decrypted);
             let mut sizes = sizes.lock().unwrap_or_else(PoisonError::into_inner);
             handle.update_sizes(&change.key.kind, &mut sizes)?;
             sizes.check(&change.key, &size, limit)?;
@@ -112,7 +106,10 @@ impl Handle {
 
     fn measure(&self, key: &ObjectKey, record: ObjectRecord) -> ObjectSize {
         let stored = record.content.clone();
-        let opened = record.sealed.then(|| self.open_object(key.clone(), record).ok()).flatten();
+        let opened = record
+            .sealed
+            .then(|| self.state().ok()?.open_object(key.clone(), record).ok())
+            .flatten();
         ObjectSize::new(key, &stored, opened.as_ref().map(|object| &*object.content))
     }
 }
@@ -168,10 +165,9 @@ fn too_large(key: &ObjectKey, place: &str, size: usize, limit: usize) -> Fault {
 }
 
 impl ObjectSize {
-    /// Estimates the memory of an object. `content` is only needed for an encrypted object, whose
+    /// Estimates the memory of an object. `decrypted` is the content of an encrypted object, whose
     /// structure is not visible in the `stored` bytes.
-    fn new(key: &ObjectKey, stored: &[u8], content: Option<&Value>) -> ObjectSize {
-        let decrypted = content.filter(|_| ENCRYPTED_KINDS.contains(&&*key.kind));
+    fn new(key: &ObjectKey, stored: &[u8], decrypted: Option<&Value>) -> ObjectSize {
         let bytes = match decrypted {
             Some(content) => OBJECT_BYTES + stored.len() + json_size::estimate_structure(content),
             None if is_definition(&key.kind) => {
@@ -211,7 +207,7 @@ mod tests {
     /// Stores copies of an object until its namespace is full, and returns their number.
     fn fill(sizes: &mut KindSizes, kind: &str, namespace: &str, content: &Value) -> usize {
         let key = |number: usize| ObjectKey::new(kind, namespace, &number.to_string());
-        let bytes = ObjectSize::new(&key(0), content.to_string().as_bytes(), Some(content)).bytes;
+        let bytes = ObjectSize::new(&key(0), content.to_string().as_bytes(), None).bytes;
         let size = || ObjectSize { namespace: namespace.to_owned(), bytes };
         let mut count = 0;
         while sizes.check(&key(count), &size(), LIMIT).is_ok() {

@@ -68,7 +68,7 @@ pub struct NodeOptions {
     /// The approximate size in bytes of each file of the event log. Smaller files free disk space
     /// earlier, because only complete files are deleted.
     pub history_segment_bytes: u64,
-    /// The program that has the command [`crate::parser::PARSER_COMMAND`]. Without one, as in test
+    /// The program that has the command [`tenon_service::parser::PARSER_COMMAND`]. Without one, as in test
     /// programs, parsers are threads and have no limits.
     pub parser_program: Option<PathBuf>,
 }

@@ -8,14 +8,15 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tenon_fault::Result;
 use tenon_replica::replica::ObjectKey;
+use tenon_service::parser::{Job, JobLimits, SMALL_JOB, Worker};
+use tenon_service::settings;
+use tenon_service::settings::{NO_MATCH_SETTING, POLICIES_SETTING};
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::load::Source;
 use tenon_tekton::settings::Defaults;
 use tenon_tekton::trusted;
 
 use crate::Handle;
-use crate::parser::{Job, JobLimits, SMALL_JOB, Worker};
-use crate::settings::{self, NO_MATCH_SETTING, POLICIES_SETTING};
 
 /// The kind under which the cluster stores policies that decide which signed Tasks and Pipelines
 /// are trusted.

@@ -9,12 +9,12 @@ use tenon_fault::Result;
 use tenon_replica::coordinator::Coordinator;
 use tenon_replica::demand::{AgentGroup, AgentSize, Workload};
 use tenon_replica::wall_clock::now;
+use tenon_service::blocking;
 use tenon_trust::{Change, PoolChange};
 use tokio::time::Instant;
 
 use super::Handle;
 use super::membership::stopping_error;
-use crate::blocking;
 use crate::node::Shared;
 
 /// The interval at which absent pool agents are removed and the metrics of pools are updated.

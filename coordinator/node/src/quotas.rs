@@ -18,10 +18,10 @@ use tenon_replica::artifacts::ArtifactFilter;
 use tenon_replica::command::IdempotencyKey;
 use tenon_replica::metrics::QuotaSample;
 use tenon_replica::replica::StoredObject;
+use tenon_service::blocking;
 
 use super::Handle;
 use super::membership::stopping_error;
-use crate::blocking;
 
 /// How long a storage measurement is reused, as a multiple of the time that it took. Measuring
 /// reads the records of all runs, so a cluster with a long history measures less often.

@@ -4,13 +4,14 @@ use bytes::Bytes;
 use tenon_fault::{Fault, Result};
 use tenon_proto::control::v1::ProbeResponse;
 use tenon_replica::command::Command;
-use tenon_replica::coordinator::{Coordinator, Request};
+use tenon_replica::coordinator::Coordinator;
 use tenon_replica::replica::Reply;
 use tenon_replica::wall_clock::now;
+use tenon_service::{Cluster, to_wall_clock};
 use tokio::time::Instant;
 
 use super::Handle;
-use super::membership::{stopping_error, to_wall_clock};
+use super::membership::stopping_error;
 
 impl Handle {
     /// Executes a command, such as the cancellation of a run. Returns when a majority of the
@@ -28,13 +29,9 @@ impl Handle {
         self.request(command.into(), to_wall_clock(deadline)).await?.into_result().map(drop)
     }
 
-    /// Waits until this coordinator has applied all log entries that were committed before the
-    /// call. After that, reads on this coordinator include every write that was acknowledged before
-    /// the call.
+    /// Calls the method `read_barrier` of [`Cluster`].
     pub async fn read_barrier(&self, deadline: Instant) -> Result<()> {
-        self.require_member()?;
-        self.request(Request::Read, to_wall_clock(deadline)).await?;
-        Ok(())
+        <dyn Cluster>::read_barrier(self, deadline).await
     }
 
     /// Writes a log entry without effect, to check that the cluster has a quorum.

@@ -18,11 +18,11 @@ use tenon_replica::retention::rules::{RetentionSettings, Rule};
 use tenon_replica::retention::skipped::AgeClock;
 use tenon_replica::retention::{Policy, RemovableRuns, find_removable_runs_by_rules};
 use tenon_replica::wall_clock::now;
+use tenon_service::{blocking, to_api_run};
 
 use super::membership::stopping_error;
 use super::{Handle, MemberNode};
 use crate::node::Shared;
-use crate::{api_types, blocking};
 
 /// The maximum number of runs deleted by a single command. The limit exists because a deletion
 /// blocks other commands.
@@ -214,9 +214,7 @@ impl Handle {
             )?;
             let (count, mut past) = (found.past.len() as u64, Vec::new());
             for (run, why) in found.past.into_iter().zip(found.why).take(limit) {
-                past.extend(
-                    member.index.get(run)?.map(|record| (api_types::to_api_run(&record), why)),
-                );
+                past.extend(member.index.get(run)?.map(|record| (to_api_run(&record), why)));
             }
             Ok((count, past))
         })

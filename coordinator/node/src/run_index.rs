@@ -1,33 +1,46 @@
-//! Reads the summaries of runs from the index of this coordinator.
+//! Reads the summaries and submissions of runs from the state of this coordinator.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
-use tenon_engine::RunId;
+use tenon_engine::{RunId, Submission, VerifiedOrigin};
 use tenon_fault::Result;
+use tenon_intake::RunMaterials;
 use tenon_proto::control::v1::Run;
-use tenon_replica::replica::Children;
+use tenon_replica::replica::{Children, RunRecord};
+use tenon_service::{ReadState as _, to_api_run};
 
 use super::Handle;
-use crate::api_types;
 
 impl Handle {
-    /// Returns a run, or `None` if it does not exist. Blocks the thread.
+    /// See [`tenon_service::ClusterState::get_run`].
     pub fn get_run(&self, run: RunId) -> Result<Option<Run>> {
-        Ok(self.require_member()?.index.get(run)?.map(|record| api_types::to_api_run(&record)))
+        self.state()?.get_run(run)
     }
 
-    /// Calls `visit` for each run that is older than `before`, from the newest to the oldest, until
-    /// `visit` returns `Break`. If `before` is `None`, begins with the newest run. Only reads the
-    /// namespaces that `is_wanted` selects. Blocks the thread.
+    /// See [`tenon_service::ClusterState::visit_runs`].
     pub fn visit_runs(
         &self,
         is_wanted: &dyn Fn(&str) -> bool,
         before: Option<RunId>,
         visit: &mut dyn FnMut(Run) -> ControlFlow<()>,
     ) -> Result<()> {
-        let mut visit = |record| visit(api_types::to_api_run(&record));
-        Ok(self.require_member()?.index.visit_namespaces(is_wanted, before, &mut visit)?)
+        self.state()?.visit_runs(is_wanted, before, visit)
+    }
+
+    /// Returns the runs that have not ended.
+    pub fn live_runs(&self) -> Result<Vec<RunId>> {
+        Ok(self.state()?.live_runs())
+    }
+
+    /// See [`tenon_service::ClusterState::submission`].
+    pub(crate) fn submission(&self, run: RunId) -> Result<(Submission, RunMaterials, RunRecord)> {
+        self.state()?.submission(run)
+    }
+
+    /// See [`tenon_service::ClusterState::run_origin`].
+    pub fn run_origin(&self, run: RunId) -> Result<VerifiedOrigin> {
+        self.state()?.run_origin(run)
     }
 
     /// Returns a run together with the names of the TaskRuns and other objects that it has created.
@@ -35,7 +48,7 @@ impl Handle {
     /// the thread.
     pub fn get_run_with_children(&self, run: RunId) -> Result<Option<(Run, Option<Children>)>> {
         let record = self.require_member()?.index.get(run)?;
-        Ok(record.map(|record| (api_types::to_api_run(&record), record.children)))
+        Ok(record.map(|record| (to_api_run(&record), record.children)))
     }
 
     /// Calls `visit` for each run, from the newest to the oldest. `visit` also gets the names of
@@ -46,14 +59,9 @@ impl Handle {
         visit: &mut dyn FnMut(Run, Option<Children>),
     ) -> Result<()> {
         Ok(self.require_member()?.index.visit(None, &mut |record| {
-            visit(api_types::to_api_run(&record), record.children);
+            visit(to_api_run(&record), record.children);
             ControlFlow::Continue(())
         })?)
-    }
-
-    /// Returns the runs that have not ended.
-    pub fn live_runs(&self) -> Result<Vec<RunId>> {
-        Ok(self.require_member()?.index.live())
     }
 
     /// Returns the namespaces that contain runs. Blocks the thread.

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 use tenon_common::children;
+use tenon_engine::RunId;
 use tenon_engine::command::CancelMode;
-use tenon_engine::{RunId, Time};
 use tenon_fault::{Result, codes};
 use tenon_replica::command::{Cancel, MetadataChange};
 use tenon_replica::coordinator::Coordinator;
@@ -13,11 +13,12 @@ use tenon_replica::event_log::DocumentKind;
 use tenon_replica::history;
 use tenon_replica::replica::RunRecord;
 use tenon_replica::wall_clock::now;
+use tenon_service::RunObjects;
+use tenon_service::documents::{document, objects_of};
 use tenon_tekton::Object;
 use tokio::time::Instant;
 
 use super::Handle;
-use super::documents::document;
 use super::membership::stopping_error;
 
 /// The objects of a run, either from the current state or from the event log.
@@ -26,19 +27,6 @@ enum RunObjectsSource {
     Live(Vec<Object>),
     /// The final objects of an ended run, as stored in the event log.
     Stored(Vec<u8>),
-}
-
-/// The Kubernetes objects of a run. Secret values are replaced by `***`.
-#[derive(Clone, Debug, PartialEq)]
-pub struct RunObjects<T = Object> {
-    /// The index of the Raft log entry that last changed the run.
-    pub version: u64,
-    /// The time when somebody asked to delete the run ([`Handle::discard_run`]). The run is
-    /// deleted when it has ended.
-    pub deletion_requested_at: Option<Time>,
-    /// The run's own PipelineRun or TaskRun, followed by its child TaskRuns and CustomRuns, oldest
-    /// first.
-    pub objects: Vec<T>,
 }
 
 impl Handle {
@@ -59,7 +47,7 @@ impl Handle {
             }
             record = now;
         }
-        let at = Handle::objects_of(&record)?;
+        let at = objects_of(&record)?;
         if at > member.events.visible() {
             // The run is just ending. When the apply thread responds, the objects can be read.
             self.query_blocking(|_| ()).ok_or_else(stopping_error)?;

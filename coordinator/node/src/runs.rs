@@ -14,22 +14,24 @@ use tenon_engine::task_cache::recipe::{MODE, OFF, REFRESH};
 use tenon_engine::{RunId, Submission, VerifiedOrigin};
 use tenon_fault::{Fault, Result, codes};
 use tenon_intake::{PreparedRun, RequestOrigin, RunSeed};
-use tenon_proto::control::v1::{ExplainRunResponse, Run};
+use tenon_proto::control::v1::ExplainRunResponse;
 use tenon_replica::command::{Command, Forget, IdempotencyKey, Submit, SubmitNumbered};
 use tenon_replica::coordinator::KEEP_CLAIMS_MS;
 use tenon_replica::history;
 use tenon_replica::replica::{Reply, RunRecord};
 use tenon_replica::wall_clock::now;
+use tenon_service::activity::annotate_rerun;
+use tenon_service::origins::{check_backend, check_namespace, trusted_origin};
+use tenon_service::run_secrets::{check_placeholders_are_valid, repeat_approvals};
+use tenon_service::{StartedRun, blocking, to_api_run, to_wall_clock};
 use tenon_tekton::names::is_valid_prefix;
 use tenon_tekton::snapshots::initial_snapshots;
 use tokio::time::Instant;
 
 use super::Handle;
 use super::agents::explain_agents;
-use super::membership::{stopping_error, to_wall_clock};
-use super::origins::{check_backend, check_namespace, trusted_origin};
-use super::repositories::{activity, limited_secrets, secrets};
-use crate::{api_types, blocking};
+use super::membership::stopping_error;
+use crate::api_types;
 
 /// The options for rerunning a run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -52,7 +54,7 @@ impl RerunOptions {
     /// Changes the annotations and workspaces of the earlier run's submission. Returns the names of
     /// the workspaces that get other files, which excludes an upload without changes.
     fn apply(&self, submission: &mut Submission, has_repository: bool) -> Result<Vec<String>> {
-        activity::annotate_rerun(submission, &self.by);
+        annotate_rerun(submission, &self.by);
         if let Some(mode) = &self.cache {
             if mode == REFRESH && has_repository {
                 check_may_refresh(submission.run_id, submission)?;
@@ -68,15 +70,6 @@ impl RerunOptions {
             bindings.filter(|binding| is_named(&binding.name) && !uploads.contains(binding));
         Ok(replaced.map(|binding| binding.name.clone()).collect())
     }
-}
-
-/// The response to a request that starts a run. If a client repeats a request with the same
-/// idempotency key, it gets the run that the first request has started.
-#[derive(Clone, Debug, PartialEq)]
-pub struct StartedRun {
-    pub run: Run,
-    /// Whether the run was started by an earlier request with the same idempotency key.
-    pub replayed: bool,
 }
 
 impl Handle {
@@ -107,15 +100,15 @@ impl Handle {
         check_namespace(history::namespace_of(&prepared.submission).as_str(), &origin.namespace)?;
         check_backend(&prepared.submission, &origin)?;
         if origin.has_repository() {
-            self.check_name_is_not_reused(&origin).await?;
+            self.repositories().check_name_is_not_reused(self.as_cluster(), &origin).await?;
         } else {
             let (handle, namespace) = (self.clone(), origin.namespace.clone());
             let name = prepared.submission.run.metadata().name.clone();
             blocking(move || handle.check_name_is_free(&namespace, &name)).await?;
         }
         let values = prepared.materials.values_to_mask();
-        self.apply_secret_limits(&mut prepared, &origin).await?;
-        secrets::check_placeholders_are_valid(&prepared, &values)?;
+        self.repositories().apply_secret_limits(self.as_cluster(), &mut prepared, &origin).await?;
+        check_placeholders_are_valid(&prepared, &values)?;
         self.check_secret_size(&prepared.materials).await?;
         let member = self.require_member()?;
         let mut context = prepared.submission.context.take().unwrap_or_default();
@@ -151,7 +144,7 @@ impl Handle {
             )
             .hint("use a new idempotency key for each new run")
         })?;
-        Ok(StartedRun { run: api_types::to_api_run(&record), replayed: existing })
+        Ok(StartedRun { run: to_api_run(&record), replayed: existing })
     }
 
     /// Starts a new run with the specification of an earlier one. Fails with `conflict/run-active`
@@ -185,9 +178,14 @@ impl Handle {
         let earlier_values = materials.values_to_mask();
         let mut prepared = PreparedRun { submission, materials };
         if is_new {
-            self.prepare_rebinding(run, &mut prepared, &again.workspaces)?;
+            self.repositories().prepare_rebinding(
+                self.as_cluster(),
+                run,
+                &mut prepared,
+                &again.workspaces,
+            )?;
         }
-        self.renew_credentials(&mut prepared, &origin).await?;
+        self.repositories().renew_credentials(self.as_cluster(), &mut prepared, &origin).await?;
         let has_new_values = prepared.materials.values_to_mask() != earlier_values;
         let (handle, has_repository) = (self.clone(), origin.has_repository());
         let prepare = move || {
@@ -203,7 +201,7 @@ impl Handle {
                 return Ok((prepared, None));
             }
             let mut files = handle.read_run_files(submission, &record)?;
-            limited_secrets::repeat_approvals(materials, &mut files.objects);
+            repeat_approvals(materials, &mut files.objects);
             let mut rerun =
                 Rerun::from_failed(submission, &files.objects).map_err(rerun_conflict)?;
             rerun.repeat(&tasks_with_workspaces(&files.objects, &replaced), &files.objects);
@@ -233,7 +231,7 @@ impl Handle {
         }
         let id = RunSeed { now: now(), random: &mut || self.shared.disk.entropy() }.run_id();
         prepared.submission = prepared.submission.again(id, rerun);
-        secrets::check_placeholders_are_valid(&prepared, &earlier_values)?;
+        check_placeholders_are_valid(&prepared, &earlier_values)?;
         if is_new {
             self.check_snapshots(&prepared.submission, &origin, deadline).await?;
         }

@@ -6,10 +6,11 @@
 use serde::{Deserialize, Serialize};
 use tenon_fault::{Fault, Result, codes};
 use tenon_intake::RunMaterials;
+use tenon_service::blocking;
+use tenon_service::parser::{Job, JobLimits, NoQuestion, SMALL_JOB, Worker};
 use tenon_tekton::mask::Masker;
 
-use crate::parser::{Job, JobLimits, NoQuestion, SMALL_JOB, Worker};
-use crate::{Handle, blocking};
+use crate::Handle;
 
 /// Maximum number of lines and entries in all Secrets of a run. Each is masked in many encodings.
 const MAX_SECRET_PARTS: usize = 20_000;

@@ -17,14 +17,14 @@ use tenon_fault::{Fault, Result, codes};
 use tenon_intake::{PreparedRun, RunMaterials};
 use tenon_proto::agent::v1::{AttemptId, ShellFile, ShellOrder, TaskInvocation};
 use tenon_replica::event_log::DocumentKind;
+use tenon_service::documents::{document, objects_of};
+use tenon_service::origins::trusted_origin;
 use tenon_tekton::k8s::Secret;
 use tenon_tekton::pod::{HostPermission, Pod};
 use tenon_tekton::v1::TaskRun;
 
 use super::Handle;
-use super::documents::document;
 use super::membership::stopping_error;
-use super::origins::trusted_origin;
 use super::runs::written_credentials::has_id_token;
 
 impl Handle {
@@ -72,8 +72,7 @@ impl Handle {
             let task = TaskInvocation { attempt, ..TaskInvocation::default() };
             return Ok(ShellOrder { task: Some(task), ..ShellOrder::default() });
         }
-        let objects =
-            document(&member.events, Handle::objects_of(&record)?, DocumentKind::Objects)?;
+        let objects = document(&member.events, objects_of(&record)?, DocumentKind::Objects)?;
         let secrets = materials.available_secrets(&[]).into_iter();
         let secrets = secrets.map(|(name, secret)| (name.to_owned(), secret.clone())).collect();
         // A task can have got a limited Secret after an approval, so all Secrets count as available.

@@ -17,6 +17,8 @@ use tenon_replica::command::{Command, Deliver, SINK};
 use tenon_replica::event_log::events_of;
 use tenon_replica::replica::{RunIndex, StoredObject};
 use tenon_replica::wall_clock::now;
+use tenon_service::blocking;
+use tenon_service::run_records::find_failure_cause;
 use tenon_sinks::{
     ApprovalQuestion, Delivery, Health, Progress, Request, RunDetails, RunLookup, Sink,
     SinkResponse, SinkState, Step,
@@ -30,8 +32,6 @@ use tokio::time::Instant;
 use super::event_delivery::{EventReceiver, LEADER_CHECK_INTERVAL, send_events};
 use super::membership::stopping_error;
 use super::{Handle, MemberNode};
-use crate::blocking;
-use crate::run_records::find_failure_cause;
 
 /// The timeout for a sink's response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);

@@ -15,6 +15,7 @@ use tenon_fault::{Fault, Result, codes};
 use tenon_replica::command::{ChangeTrust, Command};
 use tenon_replica::replica::Reply;
 use tenon_replica::wall_clock::now;
+use tenon_service::to_wall_clock;
 use tenon_trust::{
     ApiToken, Authority, AuthorityRecord, CertificateExpiries, Change, ChangeResult, Grant,
     Identity, Millis, Role, SecretHash, SharedIdentity, Subject, Token, TokenKind, Trust, files,
@@ -23,7 +24,6 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::Handle;
-use super::membership::to_wall_clock;
 use crate::audit::Audit;
 use crate::node::Shared;
 

@@ -3,10 +3,11 @@
 
 use tenon_engine::Submission;
 use tenon_fault::Result;
+use tenon_service::blocking;
 use tokio::time::Instant;
 
 use super::Handle;
-use crate::{blocking, policies};
+use crate::policies;
 
 impl Handle {
     /// Adds the currently stored verification policies and restrictions to a submission.

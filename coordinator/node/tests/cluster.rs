@@ -2,18 +2,21 @@
 //! simulated agent. The cluster executes runs through every node, survives the loss of its leader,
 //! and sends a Raft snapshot to a node that is too far behind.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use tempfile::TempDir;
 use tenon_engine::RunId;
-use tenon_node::{ClusterChange, Handle, Node, NodeOptions, StartedRun};
+use tenon_git::GitState;
+use tenon_node::{ClusterChange, Handle, Node, NodeOptions};
 use tenon_proto::agent::v1::coordinator_message::Message;
 use tenon_proto::agent::v1::report::What;
 use tenon_proto::agent::v1::{
     AgentMessage, Ended, Hello, Ran, Report, StepEnded, StepStarted, agent_message, ended,
 };
 use tenon_server::{ServerOptions, serve};
+use tenon_service::StartedRun;
 use tokio::net::TcpListener;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -56,8 +59,9 @@ impl TestNode {
         let options = NodeOptions::new(self.dir.path().to_owned(), &self.name, &self.url);
         let runtime = tokio::runtime::Handle::current;
         let began = std::time::Instant::now();
+        let git = GitState::default();
         let node = loop {
-            match Node::start(options.clone(), runtime()) {
+            match Node::start(options.clone(), Arc::new(git.clone()), runtime()) {
                 Ok(node) => break node,
                 // The streams of the previous node may keep its files locked until they end.
                 Err(error) if began.elapsed() > Duration::from_secs(10) => panic!("{error}"),
@@ -65,9 +69,10 @@ impl TestNode {
             }
         };
         let handle = node.handle();
+        let git = git.connect(handle.as_cluster());
         self.serving = CancellationToken::new();
         #[expect(clippy::disallowed_methods, reason = "ends with the token")]
-        tokio::spawn(serve(handle, listener, ServerOptions::default(), self.serving.clone()));
+        tokio::spawn(serve(handle, git, listener, ServerOptions::default(), self.serving.clone()));
         self.node = Some(node);
     }
 

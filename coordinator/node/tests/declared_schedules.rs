@@ -1,8 +1,8 @@
 //! Tests of the schedules that the files of a repository declare.
 
 use serde_json::{Value, json};
-use tenon_node::ObjectChange;
-use tenon_node::object_keys::schedule_key;
+use tenon_service::ObjectChange;
+use tenon_service::object_keys::schedule_key;
 use tokio::task::{JoinSet, block_in_place};
 use tokio::time::Instant;
 
@@ -22,7 +22,7 @@ fn nightly(lines: &str) -> String {
 fn start_duties(nodes: &[TestNode]) -> JoinSet<()> {
     let mut duties = process_repositories(nodes);
     for node in nodes {
-        duties.spawn(node.handle().start_scheduled_runs());
+        duties.spawn(node.git().start_scheduled_runs());
     }
     duties
 }

@@ -73,7 +73,7 @@ async fn start(size: usize, triggers: Value) -> Vec<TestNode> {
 }
 
 fn process_deliveries(nodes: &[TestNode]) -> JoinSet<()> {
-    nodes.iter().map(|node| node.handle().process_listener_deliveries()).collect()
+    nodes.iter().map(|node| node.git().process_listener_deliveries()).collect()
 }
 
 async fn send(node: &TestNode, token: &str, id: &str, (kind, body): &(&str, Value)) -> Response {

@@ -4,9 +4,10 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
-use tenon_node::object_keys::{branches_key, schedule_key};
-use tenon_node::{NodeOptions, ObjectChange};
+use tenon_node::NodeOptions;
 use tenon_replica::seal::SealKey;
+use tenon_service::ObjectChange;
+use tenon_service::object_keys::{branches_key, schedule_key};
 use tokio::task::{JoinSet, block_in_place};
 use tokio::time::Instant;
 
@@ -71,7 +72,7 @@ pub fn started(delivery: &Value) -> BTreeMap<String, String> {
 }
 
 pub fn process_repositories(nodes: &[TestNode]) -> JoinSet<()> {
-    nodes.iter().map(|node| node.handle().process_repository_events()).collect()
+    nodes.iter().map(|node| node.git().process_repository_events()).collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -269,7 +270,7 @@ async fn pull_requests_from_forks_need_an_approval() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn branches_are_compared_without_a_webhook() {
+async fn a_polled_repository_gets_a_secret_and_passes_its_test() {
     let repository = Repository::new(&[(".tekton/push.yaml", &run("build", &ON_PUSH))]);
     let mut nodes = cluster_with(1, with_key).await;
     let _duties = process_repositories(&nodes);
@@ -279,17 +280,6 @@ async fn branches_are_compared_without_a_webhook() {
     assert!(text(&added.json()["secret"]).len() >= 32, "it is told once: {added:?}");
     let checks = nodes[0].post("/v1/repositories/app/test", Value::Null).await.json();
     assert!(checks["checks"].as_array().unwrap().iter().all(|it| it["good"] == true), "{checks}");
-
-    // The first comparison only stores the branches.
-    let handle = nodes[0].handle();
-    let stored_branches = || handle.stored_object(&branches_key("app")).unwrap();
-    wait_until("the first comparison", async || block_in_place(stored_branches)).await;
-    repository.commit(&[]);
-    let run = wait_until("the push to start a run", async || {
-        nodes[0].get("/v1/runs").await.json()["runs"].as_array()?.first().cloned()
-    })
-    .await;
-    assert_eq!(run["labels"][format!("{KEY}/repository")], "app");
     stop(&mut nodes).await;
 }
 
@@ -381,8 +371,7 @@ async fn a_missed_schedule_starts_one_run() {
     handle.change_object(change, Instant::now() + TEST_TIMEOUT).await.unwrap();
 
     // The new leader and a previous leader may start the same planned run.
-    let _duties: JoinSet<()> =
-        nodes.iter().map(|node| node.handle().start_scheduled_runs()).collect();
+    let _duties: JoinSet<()> = nodes.iter().map(|node| node.git().start_scheduled_runs()).collect();
     let first = wait_until("a run", async || {
         let stored = block_in_place(|| handle.stored_object(&key)).unwrap().unwrap();
         stored.content["run"].as_str().map(str::to_owned)

@@ -3,10 +3,11 @@
 use std::time::UNIX_EPOCH;
 
 use serde_json::json;
-use tenon_node::object_keys::schedule_key;
-use tenon_node::{ObjectChange, RerunOptions, stored};
+use tenon_node::RerunOptions;
 use tenon_replica::command::LARGEST_OBJECT;
-use tenon_schedule::{Overlap, RepositorySource, Schedule};
+use tenon_schedule::{RepositorySource, Schedule};
+use tenon_service::object_keys::schedule_key;
+use tenon_service::stored;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -15,45 +16,6 @@ use crate::support::forge::Repository;
 use crate::support::{TASK_RUN, TEST_TIMEOUT, cluster_with, stop, wait_until};
 
 const HOUR_MS: i64 = 3_600_000;
-
-#[tokio::test(flavor = "multi_thread")]
-async fn schedules_that_were_changed_together_start_independently() {
-    let mut nodes = cluster_with(1, with_key).await;
-    let handle = nodes[0].handle();
-    let an_hour_ago = UNIX_EPOCH.elapsed().unwrap().as_millis() as i64 - HOUR_MS;
-    let write = async |name: &str, paused: bool| {
-        let schedule = Schedule {
-            name: name.to_owned(),
-            namespace: "default".to_owned(),
-            cron: "* * * * *".to_owned(),
-            files: vec![("run.yaml".to_owned(), TASK_RUN.to_owned())],
-            overlap: Overlap::Skip,
-            catches_up: true,
-            created_ms: an_hour_ago,
-            paused,
-            ..Schedule::default()
-        };
-        let key = schedule_key("default", name);
-        let content = Some(serde_json::to_value(schedule).unwrap());
-        let change = ObjectChange { key, content, expected: None };
-        handle.change_object(change, Instant::now() + TEST_TIMEOUT).await.unwrap().version
-    };
-    // Changes that are proposed together usually become one log entry, and then have the same
-    // version.
-    wait_until("changes in one entry", async || {
-        let versions =
-            tokio::join!(write("a-paused", true), write("due", false), write("z-paused", true));
-        (versions.0 == versions.1 && versions.1 == versions.2).then_some(())
-    })
-    .await;
-    let _duty: JoinSet<()> = [handle.clone().start_scheduled_runs()].into_iter().collect();
-    wait_until("a run", async || {
-        let runs = nodes[0].get("/v1/runs").await.json();
-        (!runs["runs"].as_array()?.is_empty()).then_some(())
-    })
-    .await;
-    stop(&mut nodes).await;
-}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_schedule_of_another_project_is_not_replaced_by_accident() {
@@ -78,38 +40,11 @@ async fn the_schedule_of_another_project_is_not_replaced_by_accident() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_schedule_that_cannot_be_updated_does_not_block_the_others() {
+async fn a_schedule_must_leave_room_for_its_updates() {
     let mut nodes = cluster_with(1, with_key).await;
-    let handle = nodes[0].handle();
     let files = json!([{"name": "run.yaml", "text": TASK_RUN}]);
     let large = json!({"name": "a", "cron": "* * * * *", "files": files, "origin": "x".repeat(LARGEST_OBJECT - 2000)});
     assert_eq!(nodes[0].post("/v1/schedules", large).await.fault().1, "too-large/object");
-
-    // An earlier release has stored a schedule that leaves no room for the ID of its run.
-    for namespace in ["a", "b"] {
-        let mut schedule = Schedule {
-            name: "nightly".to_owned(),
-            namespace: namespace.to_owned(),
-            cron: "* * * * *".to_owned(),
-            files: vec![("run.yaml".to_owned(), TASK_RUN.to_owned())],
-            origin: "x".to_owned(),
-            catches_up: true,
-            created_ms: UNIX_EPOCH.elapsed().unwrap().as_millis() as i64 - HOUR_MS,
-            ..Schedule::default()
-        };
-        if namespace == "a" {
-            let room = LARGEST_OBJECT - serde_json::to_vec(&schedule).unwrap().len();
-            schedule.origin += &"x".repeat(room);
-        }
-        let change = stored::change(schedule_key(namespace, "nightly"), &schedule, 0).unwrap();
-        handle.change_object(change, Instant::now() + TEST_TIMEOUT).await.unwrap();
-    }
-    let _duty: JoinSet<()> = [handle.clone().start_scheduled_runs()].into_iter().collect();
-    wait_until("a run in the second namespace", async || {
-        let runs = nodes[0].get("/v1/runs?namespace=b").await.json();
-        (!runs["runs"].as_array()?.is_empty()).then_some(())
-    })
-    .await;
     stop(&mut nodes).await;
 }
 
@@ -132,7 +67,7 @@ async fn a_planned_run_uses_the_latest_commit_of_the_repository() {
     };
     let change = stored::change(schedule_key("default", "nightly"), &schedule, 0).unwrap();
     handle.change_object(change, Instant::now() + TEST_TIMEOUT).await.unwrap();
-    let _duty: JoinSet<()> = [handle.clone().start_scheduled_runs()].into_iter().collect();
+    let _duty: JoinSet<()> = [nodes[0].git().start_scheduled_runs()].into_iter().collect();
     let run = wait_until("a run that names the schedule", async || {
         nodes[0].get("/v1/runs?search=nightly").await.json()["runs"].get(0).cloned()
     })
@@ -182,7 +117,7 @@ async fn a_schedule_that_cannot_start_records_a_failed_run() {
         let change = stored::change(schedule_key("default", name), &schedule, 0).unwrap();
         handle.change_object(change, Instant::now() + TEST_TIMEOUT).await.unwrap();
     }
-    let _duty: JoinSet<()> = [handle.clone().start_scheduled_runs()].into_iter().collect();
+    let _duty: JoinSet<()> = [nodes[0].git().start_scheduled_runs()].into_iter().collect();
     for (name, _, _, branch, problem) in cases {
         let schedule = wait_until("the problem of the schedule", async || {
             let schedule = node.get(&format!("/v1/schedules/default/{name}")).await.json();

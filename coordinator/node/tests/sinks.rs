@@ -4,9 +4,9 @@ use std::fmt::Debug;
 use std::sync::mpsc;
 
 use serde_json::json;
-use tenon_node::ObjectChange;
 use tenon_replica::command::SINK;
 use tenon_replica::replica::ObjectKey;
+use tenon_service::ObjectChange;
 use tenon_webclient::AllowedHosts;
 use tokio::time::Instant;
 use tracing::field::Field;

@@ -3,11 +3,12 @@
 use serde_json::{Value, json};
 use tenon_engine::RunId;
 use tenon_fault::Result;
+use tenon_node::NodeOptions;
 use tenon_node::policies::add_cluster_policies;
-use tenon_node::{NodeOptions, ObjectChange};
 use tenon_proto::agent::v1::coordinator_message::Message;
 use tenon_replica::replica::{ChangedSubject, ObjectKey, StoredObject};
 use tenon_replica::seal::SealKey;
+use tenon_service::ObjectChange;
 use tokio::task::block_in_place;
 use tokio::time::Instant;
 

@@ -5,6 +5,7 @@ mod pools;
 
 use tempfile::TempDir;
 use tenon_client::{Access, Client, Options};
+use tenon_git::GitService;
 use tenon_node::{ClusterChange, Node, NodeOptions, TLS_DIR};
 use tenon_proto::agent::v1::agents_client::AgentsClient;
 use tenon_proto::agent::v1::{AgentMessage, CoordinatorMessage, Hello, agent_message};
@@ -48,12 +49,12 @@ impl SecureNode {
     async fn found_with(change: fn(&mut NodeOptions)) -> (SecureNode, String) {
         let dir = TempDir::new().unwrap();
         let (listener, url) = listen().await;
-        let node = start(dir.path(), &url, SealKey::new([7; 32]), change).await;
+        let (node, git) = start(dir.path(), &url, SealKey::new([7; 32]), change).await;
         let handle = node.handle();
         let deadline = Instant::now() + TEST_TIMEOUT;
         handle.change_cluster(ClusterChange::Init { peers: Vec::new() }, deadline).await.unwrap();
         let token = handle.create_authority(deadline).await.unwrap().reveal();
-        (SecureNode::serve(node, dir, listener, url), token)
+        (SecureNode::serve(node, git, dir, listener, url), token)
     }
 
     /// Starts another node, which joins the cluster with a token.
@@ -64,11 +65,17 @@ impl SecureNode {
         let (identity, joined) = join(first, token, asked).await.unwrap();
         files::write(&dir.path().join(TLS_DIR), &identity).unwrap();
         let key = SealKey::parse(&joined.secrets_key).unwrap();
-        let node = start(dir.path(), &url, key, |_| {}).await;
-        SecureNode::serve(node, dir, listener, url)
+        let (node, git) = start(dir.path(), &url, key, |_| {}).await;
+        SecureNode::serve(node, git, dir, listener, url)
     }
 
-    fn serve(node: Node, dir: TempDir, listener: TcpListener, url: String) -> SecureNode {
+    fn serve(
+        node: Node,
+        git: GitService,
+        dir: TempDir,
+        listener: TcpListener,
+        url: String,
+    ) -> SecureNode {
         let handle = node.handle();
         let identity = handle.ensure_identity().unwrap();
         assert!(identity.is_some());
@@ -78,7 +85,7 @@ impl SecureNode {
         let stop = shutdown.clone();
         let mut serving = JoinSet::new();
         serving.spawn(async move {
-            serve(handle, listener, options, stop).await.unwrap();
+            serve(handle, git, listener, options, stop).await.unwrap();
         });
         SecureNode { node: Some(node), dir, url, shutdown, serving }
     }
@@ -106,7 +113,7 @@ async fn start(
     url: &str,
     key: SealKey,
     change: fn(&mut NodeOptions),
-) -> Node {
+) -> (Node, GitService) {
     let usual = NodeOptions::new(dir.to_owned(), "node", url);
     let mut options = NodeOptions { key: Some(key), ..usual };
     change(&mut options);
@@ -313,7 +320,7 @@ async fn a_node_replaces_its_lost_certificate() {
     let stopping = node.node.take().unwrap();
     tokio::task::spawn_blocking(move || stopping.stop()).await.unwrap().unwrap();
 
-    let again = start(&dir, &url, SealKey::new([7; 32]), |_| {}).await;
+    let (again, _) = start(&dir, &url, SealKey::new([7; 32]), |_| {}).await;
     let made = again.handle().ensure_identity().unwrap().unwrap().current();
     assert_ne!(made.certificate().serial, before.certificate().serial);
     assert_eq!(made.certificate().subject, before.certificate().subject);

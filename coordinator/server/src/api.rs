@@ -8,9 +8,10 @@ use std::time::Duration;
 use prost::Message;
 use tenon_engine::{RunId, Time};
 use tenon_fault::{Fault, Result, codes};
+use tenon_git::GitService;
 use tenon_intake::PreparedRun;
 use tenon_node::audit::Audit;
-use tenon_node::{Handle, RerunOptions, StoredObjectReader, blocking};
+use tenon_node::{Handle, RerunOptions};
 use tenon_proto::control::v1::{
     CancelRunRequest, DecideRunRequest, Detail, ExplainRunRequest, ExplainRunResponse,
     GetRunObjectsRequest, GetRunRequest, ListRunWorkspacesRequest, ListRunWorkspacesResponse,
@@ -21,6 +22,7 @@ use tenon_query::fields;
 use tenon_replica::command::{Cancel, Command, Decide, Release};
 use tenon_replica::coordinator::RequestError;
 use tenon_replica::metrics::Metrics;
+use tenon_service::{StoredObjectReader, blocking};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -56,6 +58,8 @@ pub struct RequestContext {
 pub struct Api {
     /// The coordinator that executes the operations.
     pub node: Handle,
+    /// Its repositories, schedules and listeners.
+    pub git: GitService,
     pub metrics: Arc<Metrics>,
     /// When this token is cancelled, all streams end and new requests are rejected.
     pub shutdown: CancellationToken,
@@ -298,7 +302,7 @@ impl Api {
         decide.decision.roles = context.caller.in_namespace(&namespace)?.name_and_roles().1;
         if decide.decision.approved {
             // An approval can unlock a Secret of the run's repository.
-            self.node.check_credentials_of(run).await?;
+            self.git.check_credentials_of(run).await?;
         }
         let (node, checked) = (self.node.clone(), decide.clone());
         let check = move || node.check_decision_counts(run, &checked.task, &checked.decision);

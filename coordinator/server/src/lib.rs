@@ -45,9 +45,11 @@ use std::time::Duration;
 use axum::Router;
 use futures_util::{FutureExt, TryFutureExt, TryStreamExt};
 use tenon_fault::{Fault, Result, codes};
+use tenon_git::GitService;
 use tenon_limits::{EvictingPool, EvictionOrder, Limit};
+use tenon_node::Handle;
 use tenon_node::audit::Audit;
-use tenon_node::{Handle, NAMESPACE_OBJECT_BYTES};
+use tenon_service::NAMESPACE_OBJECT_BYTES;
 use tenon_signin::SignIn;
 use tenon_trust::{PublicCertificate, SharedIdentity};
 use tokio::net::TcpListener;
@@ -211,6 +213,7 @@ pub fn check_address(address: SocketAddr, insecure: bool) -> Result<()> {
 /// the other coordinators stay open so that in-flight requests can finish.
 pub async fn serve(
     node: Handle,
+    git: GitService,
     listener: TcpListener,
     options: ServerOptions,
     shutdown: CancellationToken,
@@ -241,6 +244,7 @@ pub async fn serve(
         clients: authorization.clients.clone(),
         metrics: node.metrics().clone(),
         node,
+        git,
         shutdown: shutdown.clone(),
         closing: closing.clone(),
         active_requests,
@@ -257,7 +261,7 @@ pub async fn serve(
         recent_runs: Arc::default(),
         session_lock: Arc::default(),
         login_lock: Arc::default(),
-        repository_access: object_cache::ObjectCache::new(tenon_node::object_keys::REPOSITORY),
+        repository_access: object_cache::ObjectCache::new(tenon_service::object_keys::REPOSITORY),
         badges: object_cache::ObjectCache::new(statistics::badges::BADGE_KIND),
         public_task_view: Arc::new(tokio::sync::Semaphore::new(1)),
         downloads: Arc::default(),

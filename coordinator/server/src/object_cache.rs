@@ -7,8 +7,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use serde::de::DeserializeOwned;
 use tenon_fault::Result;
-use tenon_node::{Handle, blocking};
+use tenon_node::Handle;
 use tenon_replica::replica::{ChangedSubject, ObjectKey, StoredObject};
+use tenon_service::blocking;
 
 /// The stored objects of one kind as values of `T`, which declares the fields to keep.
 pub struct ObjectCache<T> {

@@ -5,7 +5,6 @@ use tenon_engine::Usage;
 use tenon_engine::plan::quota::{QuotaResource, describe_holders, object, percent_used};
 use tenon_fault::{Fault, Result, codes};
 use tenon_node::quotas::{QuotaUsage, quota_warning};
-use tenon_node::{ObjectChange, blocking};
 use tenon_proto::control::v1::{
     Detail, ListQuotasRequest, ListQuotasResponse, Quota, QuotaLimit, RemoveQuotaRequest,
     RemoveQuotaResponse, SetQuotaRequest,
@@ -13,6 +12,7 @@ use tenon_proto::control::v1::{
 use tenon_query::fields;
 use tenon_replica::metrics::QuotaSample;
 use tenon_replica::replica::{ObjectKey, StoredObject};
+use tenon_service::{ObjectChange, blocking};
 
 use crate::api::{Api, RequestContext};
 

@@ -8,17 +8,17 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use tenon_engine::RunId;
 use tenon_fault::{Fault, Result, codes};
+use tenon_git::repositories::ROLE_PREFIX;
+use tenon_git::repositories::keys::{REPOSITORY_SECRET, repository_scope};
+use tenon_git::repositories::limited_secrets::{read_limits, write_limits};
 use tenon_intake::SecretLimits;
-use tenon_node::repositories::ROLE_PREFIX;
-use tenon_node::repositories::keys::{REPOSITORY_SECRET, repository_scope};
-use tenon_node::repositories::limited_secrets::{read_limits, write_limits};
-use tenon_node::{ObjectChange, blocking};
 use tenon_proto::control::v1::{
     LimitSecretRequest, ListSecretsRequest, ListSecretsResponse, RemoveSecretRequest,
     RemoveSecretResponse, SecretLimits as ApiLimits, SecretSummary, SetSecretRequest,
 };
 use tenon_query::fields;
 use tenon_replica::replica::{ObjectKey, StoredObject};
+use tenon_service::{ObjectChange, blocking};
 use tenon_trust::Role;
 
 use crate::api::{Api, RequestContext};
@@ -211,11 +211,11 @@ impl Api {
         run: RunId,
         context: &RequestContext,
     ) -> Result<bool> {
-        let node = self.node.clone();
-        if !blocking(move || node.has_repository_credentials(run)).await? {
+        let git = self.git.clone();
+        if !blocking(move || git.has_repository_credentials(run)).await? {
             return Ok(false);
         }
-        self.node.check_credentials_of(run).await?;
+        self.git.check_credentials_of(run).await?;
         Ok(!self.is_operator_of(run, context).await)
     }
 

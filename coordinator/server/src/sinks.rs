@@ -11,7 +11,6 @@ use serde_json::Value;
 use tenon_engine::Time;
 use tenon_engine::event::Status;
 use tenon_fault::{Fault, Result, codes};
-use tenon_node::{ObjectChange, blocking};
 use tenon_proto::control::v1::{
     AddSinkRequest, AddSinkResponse, GetSinkRequest, ListSinksRequest, ListSinksResponse,
     RemoveSinkRequest, RemoveSinkResponse, Sink as SinkInfo, TestSinkRequest, TestSinkResponse,
@@ -19,6 +18,7 @@ use tenon_proto::control::v1::{
 use tenon_query::fields;
 use tenon_replica::command::SINK;
 use tenon_replica::replica::{ObjectKey, StoredObject};
+use tenon_service::{ObjectChange, blocking};
 use tenon_sinks::{Format, Health, Progress, Sink, SinkResponse, SinkState, new_signing_key};
 
 use super::api::{Api, RequestContext};

@@ -3,8 +3,8 @@
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tenon_fault::{Fault, Result, codes};
-use tenon_node::{ObjectChange, stored};
 use tenon_replica::replica::{ObjectKey, StoredObject};
+use tenon_service::{ObjectChange, stored};
 use tenon_tekton::connection::account_name;
 
 use crate::access::Caller;

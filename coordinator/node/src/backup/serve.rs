@@ -9,12 +9,13 @@ use tenon_proto::raft::v1::fetch_request::What;
 use tenon_proto::raft::v1::{Chunk, FetchRequest, History, StateDump};
 use tenon_replica::replica::snapshot::SnapshotSource;
 use tenon_replica::threads::apply_thread::ApplyInput;
+use tenon_service::blocking;
 use tokio::sync::mpsc::{self, Sender};
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::state_file::BackupHeader;
 use crate::membership::stopping_error;
-use crate::{Handle, ResultStream, blocking};
+use crate::{Handle, ResultStream};
 
 /// The maximum number of chunks that a backup requests at once.
 pub const MAX_CHUNKS_PER_REQUEST: usize = 16;

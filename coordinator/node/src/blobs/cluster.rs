@@ -6,12 +6,13 @@ use std::sync::{Mutex, PoisonError};
 use tenon_blobs::{ChunkId, ChunkStore, EncodedChunk, Error, Result, SnapshotId, sorted_chunks_of};
 use tenon_engine::{Submission, VerifiedOrigin};
 use tenon_fault::{Fault, codes};
+use tenon_service::{blocking, with_permit};
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::presence::PresentObjects;
+use crate::Handle;
 use crate::chunks::to_fault;
-use crate::{Handle, blocking, with_permit};
 
 /// The maximum number of chunks in one request.
 const MAX_CHUNKS_PER_REQUEST: usize = 8;

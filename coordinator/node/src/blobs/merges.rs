@@ -7,12 +7,13 @@ use futures_util::{StreamExt as _, stream};
 use tenon_blobs::{ChunkStore, Error, MergedSnapshot, ObjectStore, SnapshotId};
 use tenon_common::merges;
 use tenon_engine::claims::MergeJob;
+use tenon_service::with_permit;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
 use super::packs::new_name;
+use crate::Handle;
 use crate::node::Shared;
-use crate::{Handle, with_permit};
 
 /// The maximum number of merges at a time, because each can need much memory.
 const MAX_MERGES: usize = 2;

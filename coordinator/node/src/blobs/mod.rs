@@ -39,11 +39,11 @@ use tenon_proto::agent::v1::{ChunkIds, Chunks};
 use tenon_proto::raft::v1::chunks_request::Ask;
 use tenon_proto::raft::v1::peers_client::PeersClient;
 use tenon_proto::raft::v1::{ChunksReply, ChunksRequest};
+use tenon_service::blocking;
 use tokio::sync::{Mutex, Semaphore};
 use tonic::transport::Channel;
 
 use super::{Handle, transport};
-use crate::blocking;
 use crate::chunks::{from_wire, ids_from_wire, to_fault, to_wire, verify_chunks};
 
 pub(crate) use chunk_cleanup::maintain_chunks;

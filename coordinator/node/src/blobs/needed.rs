@@ -7,11 +7,12 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tenon_blobs::{ChunkId, ChunkStore, Error, Registration, SnapshotId, chunks_of};
 use tenon_fault::{Fault, Result};
+use tenon_service::blocking;
 use tokio::time::Instant;
 
 use super::Stores;
+use crate::Handle;
 use crate::chunks::to_fault;
-use crate::{Handle, blocking};
 
 /// The timeout for confirming that this node's state is current.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(10);

@@ -19,12 +19,13 @@ use tenon_replica::artifacts::ArtifactFilter;
 use tenon_replica::coordinator::KEEP_CLAIMS_MS;
 use tenon_replica::replica::RunRecord;
 use tenon_replica::wall_clock::now;
+use tenon_service::blocking;
 use tokio::time::Instant;
 
 use super::Holder;
+use crate::Handle;
 use crate::membership::stopping_error;
 use crate::workspaces::kept_until;
-use crate::{Handle, blocking};
 
 /// The safety margin, in milliseconds, for which a finished run's snapshots are kept after they
 /// expire.

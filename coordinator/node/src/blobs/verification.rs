@@ -10,12 +10,13 @@ use std::time::{Duration, Instant};
 
 use tenon_blobs::{ChunkId, ChunkStore, EncodedChunk, Error, SnapshotId, sorted_chunks_of};
 use tenon_fault::Result;
+use tenon_service::blocking;
 use tokio_util::sync::CancellationToken;
 
 use super::Stores;
 use super::presence::PresentObjects;
+use crate::Handle;
 use crate::chunks::to_fault;
-use crate::{Handle, blocking};
 
 /// The number of chunks that are read at once.
 const BATCH_SIZE: usize = 8;

@@ -11,9 +11,10 @@ use tenon_history::RunStatus;
 use tenon_replica::command::SINK;
 use tenon_replica::coordinator::Coordinator;
 use tenon_replica::metrics::{AgentSample, SinkSample};
+use tenon_service::blocking;
 use tenon_sinks::Health;
 
-use crate::{Handle, MemberNode, blocking};
+use crate::{Handle, MemberNode};
 
 /// The interval between measurements of agents and sinks.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(2);

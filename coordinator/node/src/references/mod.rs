@@ -17,19 +17,16 @@ use tenon_fault::{Fault, Result, codes};
 use tenon_intake::{PreparedRun, RequestDraft, SecretAccess};
 use tenon_replica::command::{Command, Resolve};
 use tenon_replica::wall_clock::now;
+use tenon_service::namespace_slots::run_in_slot;
+use tenon_service::origins::trusted_origin;
+use tenon_service::references::FetchScope;
+use tenon_service::run_secrets::{check_no_placeholders, is_of_repository, restore_secret_access};
+use tenon_service::{blocking, parser, to_wall_clock};
 use tokio::time::{Instant, sleep};
 
-pub(crate) use self::requests::FetchScope;
 pub use self::requests::ReferenceSettings;
 use super::Handle;
-use super::membership::to_wall_clock;
-use super::origins::trusted_origin;
-use super::repositories::secrets::{
-    check_no_placeholders, is_of_repository, restore_secret_access,
-};
 use crate::namespace_defaults::waits_for_pipeline;
-use crate::namespace_slots::run_in_slot;
-use crate::{StoredObjectReader, blocking, cpu_budget};
 
 /// The timeout for fetching all remote references of a run.
 const TOTAL_TIMEOUT: Duration = Duration::from_secs(240);
@@ -102,7 +99,8 @@ impl Handle {
         };
         let (origin, mut draft) = blocking(read_draft).await?;
         if let Some(draft) = &mut draft {
-            let current = self.current_secret_access(&origin).await?;
+            let current =
+                self.repositories().current_secret_access(self.as_cluster(), &origin).await?;
             draft.secret_access = current.intersect(draft.secret_access.clone());
         }
         let outcome = match draft {
@@ -137,7 +135,8 @@ impl Handle {
         let (mut count, mut bytes) = (0, 0);
         let runs = loop {
             let (back, mut runs) =
-                self.prepare(draft, namespace.to_owned(), BTreeSet::new()).await?;
+                parser::prepare(self.as_cluster(), draft, namespace.to_owned(), BTreeSet::new())
+                    .await?;
             draft = back;
             let Some(wanted) = draft.wanted(&runs) else { break runs };
             count += wanted.len();
@@ -184,25 +183,6 @@ impl Handle {
             run.ok_or_else(|| Fault::internal("the stored documents belong to another run"))?;
         self.check_secret_size(&run.materials).await?;
         Ok(Attempt::Complete(Box::new(run)))
-    }
-
-    /// Prepares the runs of a draft request with the stored objects of a namespace, and the
-    /// definitions of `task_namespaces`.
-    pub(crate) async fn prepare(
-        &self,
-        draft: RequestDraft,
-        namespace: String,
-        task_namespaces: BTreeSet<String>,
-    ) -> Result<(RequestDraft, Vec<PreparedRun>)> {
-        let handle = self.clone();
-        let prepare = move || {
-            let mut objects = StoredObjectReader::new(&handle, [namespace].into());
-            objects.task_namespaces = task_namespaces;
-            handle.prepare_draft(draft, &mut objects)
-        };
-        let (prepared, cpu_time) = blocking(|| Ok(cpu_budget::measure(prepare))).await?;
-        cpu_budget::charge_parsing(cpu_time);
-        prepared.map(|prepared| (prepared.draft, prepared.runs))
     }
 
     /// Stores the complete run, or makes it fail with the error. A temporary error is returned

@@ -5,32 +5,29 @@
 //! servers that the operator has permitted, and the shared repositories of the run's connection.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use tenon_backoff::Backoff;
 use tenon_common::references::question;
-use tenon_engine::RunId;
 use tenon_engine::resolved::Reference;
 use tenon_fault::{Fault, Result, codes};
-use tenon_intake::{FetchedReference, FetchedReferencesByKey, SecretAccess};
+use tenon_intake::FetchedReference;
 use tenon_replica::command::Command;
 use tenon_replica::replica::ObjectKey;
 use tenon_replica::wall_clock::now;
 use tenon_resolve::{
     self as resolve, FindCredentials, ReferenceCache, Resolver, ResolverSettings, Secrets,
 };
+use tenon_service::references::{FetchScope, FetchedReferences, SharedAccess};
+use tenon_service::{StepError, blocking, to_wall_clock};
 use tenon_tekton::k8s::Secret;
 use tenon_tekton::secrets;
 use tenon_webclient::AllowedHosts;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{CHANGE_TIMEOUT, TURN_TIME};
-use crate::membership::to_wall_clock;
-use crate::repositories::StepError;
-use crate::repositories::shared_repositories::SharedAccess;
-use crate::{Handle, blocking};
+use crate::Handle;
 
 /// The backoff for retrying requests to an unresponsive server.
 const BACKOFF: Backoff = Backoff::from_millis(1_000, 30_000);
@@ -46,32 +43,6 @@ pub struct ReferenceSettings {
     pub inside: Vec<tenon_webclient::HostPattern>,
     /// Looks up registry credentials for Tekton bundles. Only the run's own credentials are used.
     pub login: Option<FindCredentials>,
-}
-
-/// The rights and limits with which references are fetched.
-pub(crate) struct FetchScope<'a> {
-    pub namespace: &'a str,
-    /// The stored Secrets of the namespace that the requests may use.
-    pub secret_access: &'a SecretAccess,
-    /// The run that waits for the references. Without one, no request is retried.
-    pub waiting_run: Option<RunId>,
-    pub deadline: Instant,
-    /// Fetching stops as soon as the answers exceed this total size.
-    pub max_bytes: usize,
-}
-
-/// The results of fetching a set of references.
-#[derive(Default)]
-pub(crate) struct FetchedReferences {
-    /// Incomplete if `bytes` exceeds [`FetchScope::max_bytes`].
-    pub answers: FetchedReferencesByKey,
-    /// The total size of the fetched files.
-    pub bytes: usize,
-    /// The reason why a reference could not be fetched because of a temporary problem. `None` if
-    /// there was no such problem.
-    pub unavailable_reason: Option<String>,
-    /// The longest delay for which a server has asked before the next request.
-    pub retry_after: Duration,
 }
 
 impl Handle {
@@ -167,7 +138,11 @@ impl Handle {
     ) -> Option<(SharedAccess, Resolver)> {
         let run = scope.waiting_run?;
         let questions: Vec<_> = asked.iter().map(|(_, question)| question).collect();
-        let access = match self.find_shared_access(run, &questions).await {
+        let access = match self
+            .repositories()
+            .find_shared_access(self.as_cluster(), run, &questions)
+            .await
+        {
             Ok(access) => access?,
             Err(error) => {
                 tracing::warn!(%run, %error, "cannot get a token for the shared repositories");

@@ -15,12 +15,13 @@ use tenon_replica::event_log::DocumentKind;
 use tenon_replica::history;
 use tenon_replica::replica::RunRecord;
 use tenon_replica::wall_clock::now;
+use tenon_service::blocking;
+use tenon_service::documents::{document, objects_of};
 use tenon_tekton::Object;
 
 use super::reproduction::has_failed;
-use crate::documents::document;
+use crate::Handle;
 use crate::trace_export::span_source::replay_run;
-use crate::{Handle, blocking};
 
 /// The number of missing snapshots after which a rerun tries no older ones.
 const MAX_MISSING_SNAPSHOTS: usize = 8;
@@ -45,7 +46,7 @@ impl Handle {
         record: &RunRecord,
     ) -> Result<EndedRunFiles> {
         let member = self.require_member()?;
-        let content = document(&member.events, Handle::objects_of(record)?, DocumentKind::Objects)?;
+        let content = document(&member.events, objects_of(record)?, DocumentKind::Objects)?;
         let objects = history::objects_from_json(&content)?;
         let mut history = FileHistory::new(&objects, &record.homes, submission.rerun.as_ref());
         if !record.homes.is_empty() {

@@ -13,6 +13,9 @@ use tenon_intake::{GIT_SECRET_NAME, RunMaterials};
 use tenon_replica::event_log::DocumentKind;
 use tenon_replica::history::objects_from_json;
 use tenon_replica::replica::RunRecord;
+use tenon_service::documents::{document, objects_of};
+use tenon_service::origins::trusted_origin;
+use tenon_service::run_secrets::is_of_repository;
 use tenon_tekton::Object;
 use tenon_tekton::k8s::Secret;
 use tenon_tekton::pod::{NATIVE_IMAGE, Pod};
@@ -20,9 +23,6 @@ use tenon_tekton::v1::TaskRun;
 
 use super::reproduction::plan_pod;
 use crate::Handle;
-use crate::documents::document;
-use crate::origins::trusted_origin;
-use crate::repositories::secrets::is_of_repository;
 use crate::trace_export::span_source::replay_run;
 
 /// The maximum length of a chain of reruns that is examined.
@@ -162,8 +162,7 @@ impl Handle {
                 break;
             }
             let member = self.require_member()?;
-            let content =
-                document(&member.events, Handle::objects_of(&record)?, DocumentKind::Objects)?;
+            let content = document(&member.events, objects_of(&record)?, DocumentKind::Objects)?;
             let objects = objects_from_json(&content)?;
             let later = self.find_later_task_runs(submission.run_id, &snapshots)?;
             // A task without a valid Pod has not run.

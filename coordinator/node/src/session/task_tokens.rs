@@ -29,7 +29,7 @@ pub(super) fn renew_tokens(
     change_tasks(messages, move |run, mut task| {
         let handle = handle.clone();
         Box::pin(async move {
-            task.late_secrets = handle.shared.forge_tokens.used_by(run);
+            task.late_secrets = handle.repositories().tokens_used_by(run);
             // Kubernetes has received the Secrets of a delegated run at its start.
             if task.delegated.is_some()
                 || !task.secrets_json.iter().any(|json| json.contains(GIT_SECRET_NAME))
@@ -39,7 +39,7 @@ pub(super) fn renew_tokens(
             // An agent that stops reading must not suspend a request that other sessions wait for.
             let mut renewal = JoinSet::new();
             renewal.spawn(async move {
-                if let Err(error) = handle.renew_task_token(run, &mut task).await {
+                if let Err(error) = handle.repositories().renew_task_token(handle.as_cluster(), run, &mut task).await {
                     tracing::warn!(%run, %error, "cannot renew the token of a task; it uses that of its run");
                 }
                 task

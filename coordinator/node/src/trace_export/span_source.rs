@@ -14,11 +14,10 @@ use tenon_query::lines::{add_error_line, ends_failed_step};
 use tenon_replica::event_log::is_event;
 use tenon_reporter::logs::Index;
 use tenon_reporter::spans::{RunTrace, Span};
+use tenon_service::run_records::RunRecords;
+use tenon_service::{EventSource, blocking};
 
 use crate::Handle;
-use crate::blocking::blocking;
-use crate::event_source::EventSource;
-use crate::run_records::RunRecords;
 
 /// The maximum size of the earlier records of a run that are read at once, in bytes.
 const MAX_READ_BYTES: u64 = 256 << 10;

@@ -4,10 +4,10 @@ use futures_util::future::try_join_all;
 use serde_json::json;
 use tenon_engine::command::RunObject;
 use tenon_forge::{Delivery, Event, EventKind};
-use tenon_node::object_keys::delivery_key;
-use tenon_node::{ObjectChange, stored};
 use tenon_replica::command::{ChangeClaim, ClaimChange};
 use tenon_replica::wall_clock::now;
+use tenon_service::object_keys::delivery_key;
+use tenon_service::{ObjectChange, stored};
 use tenon_webclient::AllowedHosts;
 use tokio::time::{Duration, Instant};
 

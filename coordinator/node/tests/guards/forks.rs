@@ -2,11 +2,11 @@
 
 use serde_json::{Value, json};
 use tenon_engine::origin::{Starter, StarterKind};
-use tenon_node::ObjectChange;
-use tenon_node::object_keys::{delivery_key, repository_key};
-use tenon_node::repositories::StartRequest;
+use tenon_git::repositories::StartRequest;
 use tenon_proto::agent::v1::coordinator_message::Message;
 use tenon_replica::replica::ObjectKey;
+use tenon_service::ObjectChange;
+use tenon_service::object_keys::{delivery_key, repository_key};
 use tokio::task::{JoinSet, block_in_place};
 use tokio::time::Instant;
 
@@ -353,7 +353,7 @@ async fn a_manual_start_that_a_push_has_overtaken_is_outdated() {
     let handle = project.node.handle();
     let stored = block_in_place(|| handle.stored_object(&repository_key("app"))).unwrap().unwrap();
     let repository = serde_json::from_value((*stored.content).clone()).unwrap();
-    let revision = handle.fetch_revision(&repository, "main").await.unwrap();
+    let revision = project.node.git().fetch_revision(&repository, "main").await.unwrap();
     let request = StartRequest {
         pipeline: String::new(),
         params: Vec::new(),
@@ -362,7 +362,7 @@ async fn a_manual_start_that_a_push_has_overtaken_is_outdated() {
         key: None,
     };
     for is_outdated in [false, true] {
-        let started = handle.start_revision(&revision, &request).await.unwrap();
+        let started = project.node.git().start_revision(&revision, &request).await.unwrap();
         assert_eq!(started.run.origin.unwrap().outdated, is_outdated);
         let newer = project.repository.commit(&[("newer", &is_outdated.to_string())]);
         project.deliver(&newer, push("refs/heads/main", &old, &newer)).await;

@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 use tenon_client::{Client, Options};
-use tenon_node::object_keys::{branches_key, repository_key};
 use tenon_proto::agent::v1::{AttemptId, ShellRequest};
+use tenon_service::object_keys::{branches_key, repository_key};
 use tokio::task::block_in_place;
 
 use super::forks::{Project, WITH_SECRETS, maintainer_comment};

@@ -371,10 +371,10 @@ async fn schedules_and_repositories_cannot_start_runs_in_another_namespace() {
 async fn a_shell_could_get_the_id_tokens_of_a_repository_while_its_run_is_active() {
     let mut team = Team::start().await;
     let pushed = team.push("main", &build("", "")).await;
-    let handle = team.node().handle();
+    let git = team.node().git();
     let has_credentials = || {
         let run = pushed.parse().unwrap();
-        tokio::task::block_in_place(|| handle.has_repository_credentials(run).unwrap())
+        tokio::task::block_in_place(|| git.has_repository_credentials(run).unwrap())
     };
     assert!(has_credentials());
     team.start_agent().await;

@@ -2,10 +2,10 @@
 
 use serde_json::{Value, json};
 use tenon_engine::origin::Starter;
-use tenon_node::object_keys::repository_key;
-use tenon_node::repositories::StartRequest;
+use tenon_git::repositories::StartRequest;
 use tenon_proto::agent::v1::coordinator_message::Message;
 use tenon_proto::agent::v1::{Hello, TaskInvocation};
+use tenon_service::object_keys::repository_key;
 use tenon_tekton::secrets::values;
 use tokio::task::block_in_place;
 
@@ -79,7 +79,7 @@ async fn the_params_of_a_submitter_reach_no_later_credentials_of_the_repository(
     let handle = project.node.handle();
     let stored = block_in_place(|| handle.stored_object(&repository_key("app"))).unwrap().unwrap();
     let repository = serde_json::from_value((*stored.content).clone()).unwrap();
-    let revision = handle.fetch_revision(&repository, "topic").await.unwrap();
+    let revision = project.node.git().fetch_revision(&repository, "topic").await.unwrap();
     let request = StartRequest {
         pipeline: String::new(),
         params: vec![("p".to_owned(), "b".to_owned())],
@@ -87,7 +87,7 @@ async fn the_params_of_a_submitter_reach_no_later_credentials_of_the_repository(
         starter: Starter::default(),
         key: None,
     };
-    let run = handle.start_revision(&revision, &request).await.unwrap().run.id;
+    let run = project.node.git().start_revision(&revision, &request).await.unwrap().run.id;
 
     project.set_field(repository_key("app"), "token", "new-token".into()).await;
     let secret = json!({"name": "deploy", "key": "key", "value": "a-value", "repository": "app"});

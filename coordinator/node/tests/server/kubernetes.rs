@@ -427,8 +427,8 @@ async fn the_repositories_of_pipelines_as_code_are_separate_from_those_of_tenon(
     let object = json!({"metadata": {"name": "foreign"}}).to_string();
     let created = server.post(&format!("{group}/namespaces/ci/repositories"), &object).await;
     assert_eq!((created.status, &created.json()["kind"]), (201, &"Repository".into()));
-    let (key, content) = (tenon_node::object_keys::repository_key("own"), Some(json!({})));
-    let change = tenon_node::ObjectChange { key, content, expected: None };
+    let (key, content) = (tenon_service::object_keys::repository_key("own"), Some(json!({})));
+    let change = tenon_service::ObjectChange { key, content, expected: None };
     server.handle().change_object(change, deadline()).await.unwrap();
 
     let list = server.get(&format!("{group}/repositories")).await.json();

@@ -1,18 +1,16 @@
 //! A simulated Git server: a local repository, webhook requests in GitLab's format, and a server
 //! that records the requests to its API.
 
-use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use serde_json::{Value, json};
-use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
 use super::http::{Response, ask};
+pub use super::repository::Repository;
 
 /// The secret of the webhook.
 pub const SECRET: &str = "open-sesame";
@@ -123,68 +121,6 @@ async fn answer(
     let answer =
         format!("HTTP/1.1 {status}\r\ncontent-length: {length}\r\nconnection: close\r\n\r\n{body}");
     let _ = stream.write_all(answer.as_bytes()).await;
-}
-
-/// A local Git repository.
-pub struct Repository {
-    dir: TempDir,
-}
-
-impl Repository {
-    /// Creates a repository with one commit, which adds these files to the branch `main`.
-    pub fn new(files: &[(&str, &str)]) -> Repository {
-        let repository = Repository { dir: TempDir::new().unwrap() };
-        std::fs::create_dir_all(repository.path()).unwrap();
-        repository.git(&["init", "--quiet", "--initial-branch=main", "."]);
-        // Git servers usually allow clients to fetch a single commit by its ID.
-        repository.git(&["config", "uploadpack.allowAnySHA1InWant", "true"]);
-        repository.commit(files);
-        repository
-    }
-
-    fn path(&self) -> PathBuf {
-        self.dir.path().join("team/app")
-    }
-
-    pub fn url(&self) -> String {
-        format!("file://{}", self.path().display())
-    }
-
-    pub fn git(&self, args: &[&str]) -> String {
-        git(&self.path(), args)
-    }
-
-    /// Writes and commits files. Returns the commit ID.
-    pub fn commit(&self, files: &[(&str, &str)]) -> String {
-        for (name, text) in files {
-            let path = self.path().join(name);
-            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
-            std::fs::write(path, text).unwrap();
-        }
-        self.git(&["add", "--all"]);
-        self.git(&["commit", "--quiet", "--allow-empty", "--message=Change it"]);
-        self.git(&["rev-parse", "HEAD"])
-    }
-
-    /// Like [`Repository::commit`], for a pull request. A further commit follows, because pull requests
-    /// cannot set statuses on the head of the main branch.
-    pub fn propose(&self, files: &[(&str, &str)]) -> String {
-        let commit = self.commit(files);
-        self.commit(&[]);
-        commit
-    }
-}
-
-fn git(dir: &Path, args: &[&str]) -> String {
-    let output = Command::new("git")
-        .current_dir(dir)
-        .args(["-c", "user.name=Ann", "-c", "user.email=ann@test", "-c", "commit.gpgsign=false"])
-        .args(args)
-        .env("GIT_CONFIG_GLOBAL", "/dev/null")
-        .output()
-        .unwrap();
-    assert!(output.status.success(), "git {args:?}: {}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8(output.stdout).unwrap().trim().to_owned()
 }
 
 /// Returns GitLab's webhook event for a push.

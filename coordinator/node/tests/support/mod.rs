@@ -7,12 +7,16 @@ pub mod agent;
 mod event_schema;
 pub mod forge;
 pub mod http;
+#[path = "../../../git/src/tests/repository.rs"]
+mod repository;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tenon_engine::Time;
+use tenon_git::{GitService, GitState};
 use tenon_intake::{PreparedRun, RequestOrigin, RunSeed};
 use tenon_node::{Handle, Node, NodeOptions};
 use tenon_server::{ServerOptions, serve};
@@ -39,7 +43,7 @@ pub const CACHING_RUN: &str = "apiVersion: tekton.dev/v1\nkind: TaskRun\n\
 
 /// A node with its API server.
 pub struct TestNode {
-    node: Option<Node>,
+    node: Option<(Node, GitService)>,
     pub dir: TempDir,
     pub name: String,
     pub url: String,
@@ -103,7 +107,7 @@ impl TestNode {
     /// Starts the API server of the node.
     pub fn serve(&mut self, listener: TcpListener, options: ServerOptions) {
         self.shutdown = CancellationToken::new();
-        let serving = serve(self.handle(), listener, options, self.shutdown.clone());
+        let serving = serve(self.handle(), self.git(), listener, options, self.shutdown.clone());
         self.serving.spawn(async move { serving.await.unwrap() });
     }
 
@@ -119,7 +123,12 @@ impl TestNode {
 
     /// Returns a handle for direct access to the node.
     pub fn handle(&self) -> Handle {
-        self.node.as_ref().unwrap().handle()
+        self.node.as_ref().unwrap().0.handle()
+    }
+
+    /// Returns the repositories, schedules and listeners of the node.
+    pub fn git(&self) -> GitService {
+        self.node.as_ref().unwrap().1.clone()
     }
 
     /// Stops the API server, then the node.
@@ -128,7 +137,7 @@ impl TestNode {
         while let Some(served) = timeout(TEST_TIMEOUT, self.serving.join_next()).await.unwrap() {
             served.unwrap();
         }
-        if let Some(node) = self.node.take() {
+        if let Some((node, _)) = self.node.take() {
             tokio::task::spawn_blocking(move || node.stop()).await.unwrap().unwrap();
         }
     }
@@ -228,12 +237,14 @@ pub async fn stop(nodes: &mut [TestNode]) {
 
 /// Starts a node. The files of a stopped node stay locked until its last tasks have ended, so this
 /// function waits for them.
-pub async fn start_when_unlocked(options: NodeOptions) -> Node {
+pub async fn start_when_unlocked(options: NodeOptions) -> (Node, GitService) {
+    let git = GitState::default();
+    let repositories = Arc::new(git.clone());
     let runtime = tokio::runtime::Handle::current();
     let start = move || {
         let until = std::time::Instant::now() + Duration::from_secs(20);
         loop {
-            match Node::start(options.clone(), runtime.clone()) {
+            match Node::start(options.clone(), repositories.clone(), runtime.clone()) {
                 Err(error)
                     if error.code() == "blobs/locked" && std::time::Instant::now() < until =>
                 {
@@ -243,7 +254,9 @@ pub async fn start_when_unlocked(options: NodeOptions) -> Node {
             }
         }
     };
-    tokio::task::spawn_blocking(start).await.unwrap()
+    let node = tokio::task::spawn_blocking(start).await.unwrap();
+    let git = git.connect(node.handle().as_cluster());
+    (node, git)
 }
 
 /// Returns the index of the leader.

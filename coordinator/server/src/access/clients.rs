@@ -2,7 +2,7 @@
 //! threads or the memory that other clients need.
 //!
 //! This applies to all methods and routes. Handlers need no limits of their own for concurrent
-//! requests, as long as they do their expensive work in [`tenon_node::blocking`].
+//! requests, as long as they do their expensive work in [`tenon_service::blocking`].
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -11,7 +11,7 @@ use axum::middleware::Next;
 use axum::response::Response;
 use tenon_fault::Result;
 use tenon_limits::PerKey;
-use tenon_node::{ClientBudget, RequestCharge, ResponseCharge, ThreadLimit, end_turn};
+use tenon_service::{ClientBudget, RequestCharge, ResponseCharge, ThreadLimit, end_turn};
 
 use super::request_body::BodyCharge;
 use super::request_size::{BodyMeter, head_bytes, query_bytes};

@@ -39,8 +39,9 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use tenon_fault::{Fault, codes};
 use tenon_limits::EvictingPool;
+use tenon_node::Handle;
 use tenon_node::audit::Audit;
-use tenon_node::{Handle, ThreadLimit};
+use tenon_service::ThreadLimit;
 use tenon_trust::{Millis, Token, TokenKind, Trust};
 
 pub use anonymous::AnonymousRequests;

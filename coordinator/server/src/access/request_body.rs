@@ -101,7 +101,7 @@ impl BodyCharge {
 
 #[cfg(test)]
 mod tests {
-    use tenon_node::ClientBudget;
+    use tenon_service::ClientBudget;
 
     use super::*;
 

@@ -12,7 +12,8 @@ use prost::Message;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 use prost_types::FileDescriptorSet;
 use prost_types::field_descriptor_proto::Type;
-use tenon_node::json_size::{self, VALUE_BYTES};
+use tenon_service::json_size;
+use tenon_service::json_size::VALUE_BYTES;
 
 /// The estimated memory, in bytes, of a request without its headers and its body.
 const REQUEST_OVERHEAD_BYTES: usize = 16 << 10;

@@ -109,7 +109,7 @@ impl Api {
         // An ID token speaks for the repository, so a run gets none after a move or removal.
         let origin = identity.origin.as_ref();
         if let Some(origin) = origin.filter(|origin| origin.has_repository() || origin.from_fork) {
-            self.node.check_repository_of(origin).await?;
+            self.git.check_repository_of(origin).await?;
         }
         self.before_deadline(context, self.node.add_repository_id(identity)).await?;
         add_audit_field(context, "subject", &identity.subject());

@@ -2,13 +2,13 @@
 
 use tenon_engine::Time;
 use tenon_fault::{Fault, Result, codes};
-use tenon_node::blocking;
 use tenon_proto::control::v1::{
     Agent, CordonAgentRequest, DrainAgentRequest, Executor, GetAgentRequest, ListAgentsRequest,
     ListAgentsResponse, ListExecutorsRequest, ListExecutorsResponse, RemoveAgentRequest,
     RemoveAgentResponse, UncordonAgentRequest,
 };
 use tenon_replica::command::{AgentChange, ChangeAgent};
+use tenon_service::blocking;
 use tenon_tekton::duration::GoDuration;
 
 use crate::access::now;

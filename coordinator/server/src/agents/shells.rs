@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use tenon_engine::RunId;
 use tenon_fault::{Fault, Result, codes};
-use tenon_node::blocking;
 use tenon_proto::agent::v1::shell_input::What;
 use tenon_proto::agent::v1::{
     AttemptId, ShellCall, ShellInput, ShellOrder, ShellOutput, ShellRequest,
 };
 use tenon_proto::control::v1::SubscribeRequest;
 use tenon_query::fields;
+use tenon_service::blocking;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::Streaming;

@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use tenon_engine::Time;
 use tenon_fault::{Fault, Result, codes};
-use tenon_node::blocking;
 use tenon_node::chunks::{ids_from_wire, to_wire};
 use tenon_proto::agent::v1::Chunks;
 use tenon_proto::control::v1::{
@@ -18,6 +17,7 @@ use tenon_proto::control::v1::{
 use tenon_query::fields;
 use tenon_replica::artifacts::{ArtifactFilter, ArtifactRecord, LimitChanges};
 use tenon_replica::command::{ArtifactChange, ChangeArtifacts};
+use tenon_service::blocking;
 
 use crate::access::now;
 use crate::api::{Api, RequestContext};

@@ -6,8 +6,8 @@ use std::{fs, io};
 use tenon_engine::Time;
 use tenon_fault::{Fault, Result, codes};
 use tenon_node::audit::AuditLogEntry;
-use tenon_node::blocking;
 use tenon_proto::control::v1::{AuditEntry, AuditRequest, AuditResponse};
+use tenon_service::blocking;
 
 use super::super::access::sensitive_data;
 use super::super::api::{Api, RequestContext};

@@ -2,10 +2,10 @@
 
 use tenon_fault::{Fault, Result, codes};
 use tenon_node::backup::{MAX_CHUNKS_PER_REQUEST, read_audit_file};
-use tenon_node::blocking;
 use tenon_node::chunks::{ids_from_wire, to_wire};
 use tenon_proto::agent::v1::{ChunkIds, Chunks};
 use tenon_proto::control::v1::{AuditFile, GetAuditFileRequest};
+use tenon_service::blocking;
 
 use crate::api::{Api, RequestContext};
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use tenon_engine::RunId;
 use tenon_fault::{Fault, Result};
-use tenon_node::EventSource;
+use tenon_service::EventSource;
 
 use super::event_filter::{EventFilter, EventHeader};
 use super::subscription::event_header;

@@ -2,9 +2,9 @@
 
 use tenon_engine::RunId;
 use tenon_fault::{Fault, Result, codes};
-use tenon_node::blocking;
 use tenon_proto::control::v1::SubscribeRequest;
 use tenon_query::fields;
+use tenon_service::blocking;
 
 use super::event_buffer::EventBuffer;
 use super::event_filter::EventFilter;

@@ -12,7 +12,8 @@ use std::time::Duration;
 
 use tenon_fault::{Fault, Result, codes};
 use tenon_history::{self as history, StoredEvent};
-use tenon_node::{EventSource, Handle, Readiness, blocking, format_piece, in_stream_turn};
+use tenon_node::{Handle, Readiness};
+use tenon_service::{EventSource, blocking, format_piece, in_stream_turn};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;

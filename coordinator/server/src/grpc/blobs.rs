@@ -2,7 +2,6 @@
 //! chunks for agents and for users.
 
 use tenon_fault::Result;
-use tenon_node::blocking;
 use tenon_node::chunks::{check_limit, from_wire, ids_from_wire, to_wire, verify_chunks};
 use tenon_proto::agent::v1::blobs_server::Blobs;
 use tenon_proto::agent::v1::{
@@ -11,6 +10,7 @@ use tenon_proto::agent::v1::{
     WritePackRequest,
 };
 use tenon_proto::control::v1::files_server::Files;
+use tenon_service::blocking;
 use tonic::{Request, Response, Status};
 
 use super::{Service, request_context};

@@ -9,7 +9,7 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use http_body_util::BodyExt;
 use tenon_fault::Fault;
-use tenon_node::blocking;
+use tenon_service::blocking;
 
 /// Minimum size, in bytes, of responses that are compressed. Smaller ones fit into one network
 /// packet anyway.

@@ -3,7 +3,7 @@
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use tenon_fault::{Fault, Result, codes};
-use tenon_node::listeners::ListenerName;
+use tenon_git::listeners::ListenerName;
 use tenon_triggers::Request;
 
 use super::{ApiCall, MAX_WEBHOOK_BYTES, body, json};

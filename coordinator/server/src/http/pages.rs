@@ -5,8 +5,8 @@ use axum::body::Body;
 use axum::http::header::{self, HeaderValue};
 use axum::response::Response;
 use tenon_fault::{Fault, Result};
-use tenon_node::{blocking, with_permit, with_thread};
 use tenon_proto::control::v1::WhoAmIResponse;
+use tenon_service::{blocking, with_permit, with_thread};
 
 use super::{ApiCall, content, json};
 use crate::identity::session;

@@ -4,12 +4,12 @@ use tenon_engine::Time;
 use tenon_fault::{Fault, Result, codes};
 use tenon_forge::Repository;
 use tenon_id_tokens::{Error, Issuer, KeyState, SigningKey};
-use tenon_node::object_keys::repository_key;
-use tenon_node::stored;
 use tenon_proto::control::v1::{
     GetIssuerRequest, IdTokenIssuer, IdTokenKey, RotateIssuerKeyRequest, SetIssuerRequest,
 };
 use tenon_replica::wall_clock::now;
+use tenon_service::object_keys::repository_key;
+use tenon_service::stored;
 
 use crate::api::{Api, RequestContext};
 

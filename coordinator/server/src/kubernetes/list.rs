@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use tenon_fault::Fault;
 use tenon_kubernetes::accept::ResponseFormat;
 use tenon_kubernetes::{Status, table};
-use tenon_node::{blocking, is_definition};
+use tenon_service::{blocking, is_definition};
 
 use super::errors::Result;
 use super::read::{ListPage, ObjectSelection, read_definitions_page, read_page, to_api_version};

@@ -14,9 +14,9 @@ use tenon_journal::output::Line;
 use tenon_kubernetes::options::LogOptions;
 use tenon_kubernetes::path::ObjectPath;
 use tenon_kubernetes::{Status, pods};
-use tenon_node::blocking;
 use tenon_proto::control::v1::SubscribeRequest;
 use tenon_replica::replica::ObjectKey;
+use tenon_service::blocking;
 
 use super::KubernetesCall;
 use super::cache::load_run;

@@ -40,7 +40,7 @@ use tenon_kubernetes::options::ListOptions;
 use tenon_kubernetes::path::{self, ApiResource, ObjectPath};
 use tenon_kubernetes::table::IncludedObject;
 use tenon_kubernetes::{Status, accept, discovery, openapi};
-use tenon_node::blocking;
+use tenon_service::blocking;
 use tokio::time::{Duration, Instant};
 
 use super::access::{Caller, is_web_socket};

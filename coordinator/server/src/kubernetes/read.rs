@@ -14,9 +14,9 @@ use tenon_kubernetes::options::ListOptions;
 use tenon_kubernetes::path::ObjectPath;
 use tenon_kubernetes::{ResourceKind, ResourceVersion, Status, convert};
 use tenon_node::Handle;
-use tenon_node::settings::TEKTON_NAMESPACE;
 use tenon_query::page_token::PageToken;
 use tenon_replica::replica::ObjectKey;
+use tenon_service::settings::TEKTON_NAMESPACE;
 
 use super::cache::object::key_of;
 use super::cache::{CachedObject, ObjectSource, WatchCache, load_run};

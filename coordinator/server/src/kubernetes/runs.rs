@@ -9,12 +9,13 @@ use tenon_engine::origin::MAIN_BRANCH_LABEL;
 use tenon_fault::{Fault, codes};
 use tenon_kubernetes::Status;
 use tenon_kubernetes::path::ObjectPath;
-use tenon_node::json_size::estimate_size;
-use tenon_node::{FULL_NAMESPACES, blocking};
+use tenon_node::FULL_NAMESPACES;
 use tenon_proto::control::v1::{CancelRunRequest, ReleaseRunRequest, Run, SubmitRequest};
 use tenon_query::fields;
 use tenon_replica::command::{CancelTask, ChangeMetadata, MetadataChange};
 use tenon_replica::replica::ObjectKey;
+use tenon_service::blocking;
+use tenon_service::json_size::estimate_size;
 use tokio::sync::MutexGuard;
 
 use super::cache::object::SMALL_METADATA_BYTES;

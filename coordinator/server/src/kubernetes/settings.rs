@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value, json};
 use tenon_engine::RunId;
 use tenon_kubernetes::path::ObjectPath;
-use tenon_node::blocking;
-use tenon_node::settings::{
+use tenon_service::blocking;
+use tenon_service::settings::{
     DEFAULTS_CONFIG_MAP, FLAGS_CONFIG_MAP, TEKTON_NAMESPACE, stored_settings,
 };
 use tenon_tekton::flags::{FeatureFlags, ResultsFrom};

@@ -18,9 +18,9 @@ use tenon_kubernetes::path::ObjectPath;
 use tenon_kubernetes::table::IncludedObject;
 use tenon_kubernetes::{ResourceVersion, Status, secrets, write};
 use tenon_node::admission::{AdmittedObject, RequestBody, WriteRequest};
-use tenon_node::{ObjectChange, blocking};
 use tenon_proto::control::v1::{Claim, CreateClaimRequest, RemoveClaimRequest};
 use tenon_replica::replica::{ObjectKey, StoredObject};
+use tenon_service::{ObjectChange, blocking};
 
 use super::cache::{CachedObject, SourceObjects, convert_stored, to_complete_object};
 use super::errors::{KubernetesError, Result};

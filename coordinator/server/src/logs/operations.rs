@@ -5,14 +5,15 @@ use std::time::Duration;
 
 use tenon_engine::RunId;
 use tenon_fault::{Fault, Result};
-use tenon_node::run_records::RunRecords;
-use tenon_node::{Handle, blocking, end_turn, with_permit};
+use tenon_node::Handle;
 use tenon_proto::control::v1::{
     LogMarks, LogMarksRequest, LogPage, ReadLogRequest, SearchLogsRequest,
 };
 use tenon_query::fields;
 use tenon_query::lines::{LinePage, StepMarkers, compile_pattern, missing, search};
 use tenon_reporter::logs::{Index, StepSelector};
+use tenon_service::run_records::RunRecords;
+use tenon_service::{blocking, end_turn, with_permit};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::cache::lock;

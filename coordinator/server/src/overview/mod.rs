@@ -13,9 +13,10 @@ use serde_json::Value;
 use task_states::TaskStates;
 use tenon_engine::RunId;
 use tenon_fault::{Fault, Result};
-use tenon_node::{Handle, blocking};
+use tenon_node::Handle;
 use tenon_proto::control::v1::{ExplainRunRequest, Run, SubscribeRequest};
 use tenon_reporter::critical_path::{CriticalPath, PathSegment};
+use tenon_service::blocking;
 use tenon_tekton::graph::dependencies;
 use tenon_tekton::v1::{PipelineRun, PipelineTask};
 

@@ -6,13 +6,14 @@ mod limits;
 use tenon_engine::Time;
 use tenon_fault::{Fault, Result, codes};
 use tenon_labels::LabelSelector;
-use tenon_node::{add_seconds, blocking};
+use tenon_node::add_seconds;
 use tenon_proto::control::v1::{
     CreatePoolTokenRequest, CreatePoolTokenResponse, Demand, GetDemandRequest,
     ListPoolTokensRequest, ListPoolTokensResponse, PoolTokenInfo, RevokePoolTokensRequest,
     RevokePoolTokensResponse,
 };
 use tenon_replica::demand::{AgentGroup, AgentSize};
+use tenon_service::blocking;
 use tenon_trust::{Change, PoolChange, PoolToken, Pools, SecretHash, Token, TokenKind};
 
 use crate::access::now;

@@ -8,7 +8,7 @@ use prost_types::{ListValue, Struct, Timestamp, Value as WireValue};
 use serde_json::Value as Json;
 use tenon_engine::RunId;
 use tenon_fault::{Fault, Result, codes};
-use tenon_node::{Handle, blocking};
+use tenon_node::Handle;
 use tenon_proto::control::v1::{ListRunsResponse, RemoveRunRequest, Run};
 use tenon_proto::tekton::results::v1alpha2::{
     ListRecordsRequest, ListRecordsResponse, ListResultsRequest, ListResultsResponse, Record,
@@ -19,6 +19,7 @@ use tenon_query::{
     CandidateRun, Filter, FilterResult, ListPosition, RecordRole, RecordStatistics, ResultsRecord,
     SearchScope, SortField, SortOrder, StatisticsSample, created,
 };
+use tenon_service::blocking;
 use tokio::time::Instant;
 
 use super::names::{parse_name, specific};

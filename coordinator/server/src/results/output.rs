@@ -9,9 +9,9 @@ use tenon_fault::Result;
 use tenon_history::StoredEvent;
 use tenon_journal::output::Line;
 use tenon_node::Handle;
-use tenon_node::run_records::RunRecords;
 use tenon_proto::control::v1::SubscribeRequest;
 use tenon_reporter::logs::Records as _;
+use tenon_service::run_records::RunRecords;
 use tokio::time::Instant;
 
 use crate::api::{Api, RequestContext};

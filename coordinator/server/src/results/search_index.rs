@@ -9,11 +9,12 @@ use std::time::Duration;
 use serde::de::IgnoredAny;
 use tenon_engine::RunId;
 use tenon_fault::Result;
-use tenon_node::object_keys::REPOSITORY;
-use tenon_node::{Handle, blocking, stored};
+use tenon_node::Handle;
 use tenon_proto::control::v1::Run;
 use tenon_query::{Index, RunFacts};
 use tenon_replica::replica::{ChangedSubject, Children};
+use tenon_service::object_keys::REPOSITORY;
+use tenon_service::{blocking, stored};
 use tokio_util::sync::CancellationToken;
 
 /// The interval between background updates of the search index. The coordinator keeps only a

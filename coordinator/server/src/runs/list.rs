@@ -4,9 +4,10 @@ use std::ops::ControlFlow;
 
 use prost::Message as _;
 use tenon_fault::Result;
-use tenon_node::{Handle, blocking};
+use tenon_node::Handle;
 use tenon_proto::control::v1::{ListRunsRequest, ListRunsResponse, Run};
 use tenon_query::runs::RunQuery;
+use tenon_service::blocking;
 use tokio::time::Instant;
 
 use crate::access::Caller;

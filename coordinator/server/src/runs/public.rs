@@ -11,10 +11,11 @@ use serde::Deserialize;
 use tenon_engine::RunId;
 use tenon_fault::{Fault, Result, codes};
 use tenon_forge::hide_approver_addresses;
-use tenon_node::object_keys::repository_key;
-use tenon_node::{Handle, blocking};
+use tenon_node::Handle;
 use tenon_proto::control::v1::{ListRunsRequest, ListRunsResponse, Run};
 use tenon_query::runs::RunQuery;
+use tenon_service::blocking;
+use tenon_service::object_keys::repository_key;
 use tenon_tekton::load::PIPELINES_AS_CODE_PREFIX;
 use tokio::time::Instant;
 

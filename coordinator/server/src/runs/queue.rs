@@ -12,9 +12,10 @@ use serde_json::Value;
 use tenon_engine::plan::{Claimant, QUOTA_REASON_PREFIX, in_turns, turn};
 use tenon_engine::{RunId, Time};
 use tenon_fault::Result;
-use tenon_node::repositories::{OpenApproval, describe_starter};
-use tenon_node::{Handle, blocking};
+use tenon_git::repositories::{OpenApproval, describe_starter};
+use tenon_node::Handle;
 use tenon_proto::control::v1::{ExplainRunResponse, Run, TaskExplanation};
+use tenon_service::blocking;
 use tokio::time::Instant;
 
 use crate::access::{Caller, now};

@@ -24,7 +24,7 @@ impl Api {
             if !self.is_operator_of(run, &context).await {
                 return Err(refusal);
             }
-            self.node.check_credentials_of(run).await?;
+            self.git.check_credentials_of(run).await?;
         }
         // The state only assigns the final snapshots of a run to its namespace.
         if let Some(holder) = restricted_holder(&context.caller) {

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 use tenon_engine::Time;
 use tenon_intake::FetchedReference;
-use tenon_node::json_size::estimate;
 use tenon_proto::control::v1::ResolvedReference;
+use tenon_service::json_size::estimate;
 
 /// The maximum estimated memory, in bytes, of a parsed reference.
 const MAX_REFERENCE_BYTES: usize = 1 << 20;

@@ -3,7 +3,7 @@
 
 use tenon_engine::RunId;
 use tenon_fault::Result;
-use tenon_node::repositories::parse_decision;
+use tenon_git::repositories::parse_decision;
 use tenon_proto::control::v1::{GetRunActivityRequest, RunActivity, RunDecision, SubscribeRequest};
 use tenon_query::fields;
 
@@ -20,9 +20,10 @@ impl Api {
         context: RequestContext,
     ) -> Result<RunActivity> {
         let run = fields::run_id(&request.id)?;
+        let git = self.git.clone();
         let (mut activity, approvals) = self
             .read(&context, run, move |node| {
-                Ok(Some((node.submitted_activity(run)?, find_approvals(node, run)?)))
+                Ok(Some((git.submitted_activity(run)?, find_approvals(node, run)?)))
             })
             .await?;
         if !approvals.is_empty() {

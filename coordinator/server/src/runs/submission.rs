@@ -5,11 +5,12 @@ use tenon_engine::task_cache::recipe::{OFF, REFRESH};
 use tenon_engine::{Time, cluster_run};
 use tenon_fault::{Fault, Result, codes};
 use tenon_intake::{self as intake, PreparedRun, RequestDraft, RequestOrigin};
-use tenon_node::parser::PreparedDraft;
-use tenon_node::{Handle, StoredObjectReader};
+use tenon_node::Handle;
 use tenon_proto::control::v1::{Detail, SubmitRequest};
 use tenon_query::fields;
 use tenon_replica::command::IdempotencyKey;
+use tenon_service::parser::PreparedDraft;
+use tenon_service::{Cluster as _, StoredObjectReader};
 use tenon_tekton::load::Source;
 
 use super::resolved;
@@ -51,7 +52,7 @@ pub fn prepare_run(
         let message = format!("the manifest has {bytes} bytes; the limit is {largest} bytes");
         return Err(Fault::new(codes::TOO_LARGE_MANIFEST, message).field("manifest"));
     }
-    let flags = node.parse_flags(request.feature_flags.clone())?;
+    let flags = node.parsers().parse_flags(request.feature_flags.clone())?;
     let mut sources = Vec::new();
     if !request.manifest.is_empty() {
         sources
@@ -107,7 +108,7 @@ pub fn prepare_run(
     };
     let mut draft = RequestDraft::new(request, Time(now()));
     draft.answers = answers;
-    let PreparedDraft { draft, mut runs, warnings } = node.prepare_draft(draft, shelf)?;
+    let PreparedDraft { draft, mut runs, warnings } = node.parsers().prepare_draft(draft, shelf)?;
     let mut prepared = runs.pop().ok_or(intake::Error::NothingToRun)?;
     draft.leave_to_cluster(&mut prepared);
     Ok((prepared, warnings))

@@ -9,8 +9,9 @@ use serde::Serialize;
 use tenon_engine::Time;
 use tenon_fault::Result;
 use tenon_forge::Repository;
-use tenon_node::repositories::keys::{HELD_REQUEST, repository_scope};
-use tenon_node::{Handle, blocking};
+use tenon_git::repositories::keys::{HELD_REQUEST, repository_scope};
+use tenon_node::Handle;
+use tenon_service::blocking;
 
 use crate::access::{Caller, now};
 use crate::api::{Api, RequestContext};

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenon_node::blocking;
+use tenon_service::blocking;
 use tenon_signin::SignIn;
 
 use super::to_fault;

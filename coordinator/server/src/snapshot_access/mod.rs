@@ -21,9 +21,10 @@ use std::ops::ControlFlow;
 use tenon_blobs::{ChunkId, EncodedChunk, SnapshotId, sorted_chunks_of};
 use tenon_engine::RunId;
 use tenon_fault::{Fault, Result, codes};
+use tenon_node::Holder;
 use tenon_node::chunks::to_fault;
-use tenon_node::{Holder, blocking, with_permit};
 use tenon_proto::control::v1::WorkspaceSource;
+use tenon_service::{blocking, with_permit};
 use tenon_trust::Subject;
 use tokio::time::Instant;
 

@@ -4,11 +4,12 @@
 use tenon_blobs::{MAX_PACK_BYTES, PackList, PackName, SnapshotId};
 use tenon_fault::{Fault, Result, codes};
 use tenon_node::chunks::{check_limit, to_fault};
-use tenon_node::{Commit, Holder, blocking};
+use tenon_node::{Commit, Holder};
 use tenon_proto::agent::v1::{
     CommitSnapshotRequest, CreatePacksRequest, GrantPacksRequest, Kept, OpenSnapshotRequest,
     OpenSnapshotResponse, PackContent, PackGrants, ReadPackRequest, WritePackRequest,
 };
+use tenon_service::blocking;
 
 use super::restricted_holder;
 use crate::api::{Api, RequestContext};

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use tenon_engine::Time;
 use tenon_fault::{Fault, Result, codes};
-use tenon_node::ObjectChange;
+use tenon_git::repositories::CheckRecords;
 use tenon_proto::control::v1::{
     AddBadgeRequest, Badge, ListBadgesRequest, ListBadgesResponse, PipelineSelector,
     RemoveBadgeRequest,
@@ -18,6 +18,7 @@ use tenon_query::fields;
 use tenon_query::index::RunResult;
 use tenon_query::trends::{to_key, to_selector};
 use tenon_replica::replica::ObjectKey;
+use tenon_service::ObjectChange;
 
 use crate::access::now;
 use crate::api::{Api, RequestContext};
@@ -154,7 +155,8 @@ impl Api {
             let is_of_main = node.get_run(latest.id)?.is_some_and(|run| {
                 run.main_branch && run.origin.is_some_and(|origin| !origin.pipeline.is_empty())
             });
-            let head = node.read_head(&key.repository, &tenon_forge::to_full_ref(&key.branch))?;
+            let head = CheckRecords(node)
+                .read_head(&key.repository, &tenon_forge::to_full_ref(&key.branch))?;
             Ok(
                 match head.filter(|head| is_of_main && head.has_removed(&key.name, latest.started))
                 {

@@ -7,10 +7,11 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use tenon_engine::PipelineKey;
 use tenon_fault::Result;
-use tenon_node::{Handle, blocking};
+use tenon_node::Handle;
 use tenon_proto::control::v1::Run;
 use tenon_query::comparison::differ_only_in_branch;
 use tenon_query::{fields, is_unrepresentative, pipeline_key};
+use tenon_service::blocking;
 
 use super::repositories::is_obsolete;
 use crate::api::{Api, RequestContext};

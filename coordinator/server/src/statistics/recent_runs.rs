@@ -10,11 +10,12 @@ use std::sync::{Mutex, PoisonError};
 use prost::Message;
 use tenon_engine::RunId;
 use tenon_fault::Result;
-use tenon_node::{Handle, blocking, with_thread};
+use tenon_node::Handle;
 use tenon_proto::control::v1::Run;
 use tenon_query::is_unrepresentative;
 use tenon_query::test_reports::{FlakyTestSearch, TestHistory, TestsView};
 use tenon_replica::replica::ChangedSubject;
+use tenon_service::{blocking, with_thread};
 use tokio::time::Instant;
 
 use crate::api::{Api, RequestContext};

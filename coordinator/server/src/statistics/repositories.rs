@@ -9,9 +9,11 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use tenon_engine::{RunId, Time};
 use tenon_fault::Result;
-use tenon_node::{Handle, blocking};
+use tenon_git::repositories::CheckRecords;
+use tenon_node::Handle;
 use tenon_proto::control::v1::Run;
 use tenon_query::index::{EndedRun, IndexedPipeline, RepositoryScope, RunResult};
+use tenon_service::blocking;
 
 use crate::access::{Caller, CallerIdentity};
 use crate::api::{Api, RequestContext};
@@ -250,7 +252,8 @@ pub(super) fn is_obsolete(node: &Handle, pipeline: &str, run: &Run) -> Result<bo
     if !run.main_branch {
         return Ok(false);
     }
-    let head = node.read_head(&run.repository, &tenon_forge::to_full_ref(&run.branch))?;
+    let head =
+        CheckRecords(node).read_head(&run.repository, &tenon_forge::to_full_ref(&run.branch))?;
     // A rerun is as old as its commit.
     let id = run.id.parse().ok().filter(|_| run.rerun_of.is_none());
     let started_ms = id.map_or(0, |id| tenon_query::created(id).0);
@@ -324,8 +327,7 @@ impl<'a> RepositoryReader<'a> {
             running: activity.running,
             last_activity_at: activity.last_change.map(|time| time.to_string()),
             pipelines,
-            status_error: self
-                .node
+            status_error: CheckRecords(self.node)
                 .read_status_rejection(&self.repository.name)?
                 .filter(|_| self.is_member)
                 .map(|rejection| rejection.message),
@@ -370,7 +372,11 @@ impl<'a> RepositoryReader<'a> {
         }
         for entry in pull_requests.iter_mut() {
             if let (Some(number), Some(run)) = (entry.pull_request, entry.runs.first()) {
-                let state = self.node.read_request_state(&repository.name, number, &run.commit)?;
+                let state = CheckRecords(self.node).read_request_state(
+                    &repository.name,
+                    number,
+                    &run.commit,
+                )?;
                 entry.state = state.map(str::to_owned);
             }
         }

@@ -3,7 +3,6 @@
 
 use tenon_engine::{PipelineKey, RunId, Time};
 use tenon_fault::{Result, codes};
-use tenon_node::{blocking, with_thread};
 use tenon_proto::control::v1::{
     GetRunRequest, GetTrendsRequest, PipelineSelector, PipelineTrends, Run, SubscribeRequest,
 };
@@ -11,6 +10,7 @@ use tenon_query::comparison::{BaselineSearch, RunComparison, RunDetails, compare
 use tenon_query::task_outcomes::{OutcomeCollector, TASK_EVENT_KINDS, TaskOutcome};
 use tenon_query::trends::{WeeklyRuns, choose_pipeline, to_selector};
 use tenon_query::{fields, pipeline_key};
+use tenon_service::{blocking, with_thread};
 use tokio::time::Instant;
 
 use crate::access::now;

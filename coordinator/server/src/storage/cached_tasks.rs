@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 
 use tenon_engine::Time;
 use tenon_fault::Result;
-use tenon_node::blocking;
 use tenon_proto::control::v1::{
     CachedTask, ClearCachedTasksRequest, ClearCachedTasksResponse, ListCachedTasksRequest,
     ListCachedTasksResponse,
 };
 use tenon_query::fields;
 use tenon_replica::command::ClearCache;
+use tenon_service::blocking;
 
 use crate::access::now;
 use crate::api::{Api, RequestContext};

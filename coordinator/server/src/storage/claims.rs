@@ -2,13 +2,13 @@
 
 use tenon_engine::{RunId, Time};
 use tenon_fault::{Fault, Result, codes};
-use tenon_node::blocking;
 use tenon_proto::control::v1::{
     Claim, CreateClaimRequest, GetClaimRequest, ListClaimsRequest, ListClaimsResponse,
     RemoveClaimRequest, RemoveClaimResponse,
 };
 use tenon_query::fields;
 use tenon_replica::command::{ChangeClaim, ClaimChange};
+use tenon_service::blocking;
 
 use crate::access::now;
 use crate::api::{Api, RequestContext};

@@ -39,7 +39,7 @@ impl Api {
         namespace: &str,
         context: &RequestContext,
     ) -> Result<Download> {
-        tenon_node::end_turn().await;
+        tenon_service::end_turn().await;
         let slot = async { Ok(self.download_slots.downloads.acquire(namespace).await) };
         Ok(Download {
             slot: self.before_deadline(context, slot).await?,

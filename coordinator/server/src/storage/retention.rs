@@ -4,7 +4,6 @@ use std::ops::ControlFlow;
 
 use tenon_engine::{RunId, Time};
 use tenon_fault::{Fault, Result, codes};
-use tenon_node::{ObjectChange, blocking, stored};
 use tenon_proto::control::v1::{
     GetRetentionRequest, PastRun, PinRunRequest, PinnedRun, RetentionPolicy, RetentionRule,
     SetRetentionRequest, SkippedTime as ShownTime, StayingRun, TestRetentionRequest,
@@ -14,6 +13,7 @@ use tenon_query::fields;
 use tenon_replica::command::{Retain, RetentionChange};
 use tenon_replica::retention::rules::{Pin, Rule, check};
 use tenon_replica::retention::skipped::{SKIPPED_TIME, SkippedTime};
+use tenon_service::{ObjectChange, blocking, stored};
 
 use crate::access::now;
 use crate::api::{Api, RequestContext};

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use tenon_fault::{Fault, Result, codes};
 use tenon_forge::{Delivery, Event, Forge, Repository, Stage};
-use tenon_node::blocking;
-use tenon_node::object_keys::{delivery_key, repository_key};
-use tenon_node::repositories::{InspectionOptions, repository_command};
+use tenon_git::repositories::{InspectionOptions, repository_command};
 use tenon_proto::control::v1::{
     ConnectRepositoryRequest, ConnectRepositoryResponse, RepositoryCheck, TestRepositoryRequest,
     TestRepositoryResponse,
 };
+use tenon_service::blocking;
+use tenon_service::object_keys::{delivery_key, repository_key};
 use tokio::time::Instant;
 
 use super::deliveries::delivery_message;
@@ -42,7 +42,7 @@ impl Api {
     ) -> Result<TestRepositoryResponse> {
         let repository = self.find_repository_with_forge(&request.name, &context).await?;
         let options = InspectionOptions { probes_statuses: true, suggests_pipeline: false };
-        let inspection = self.node.inspect_repository(&repository, options);
+        let inspection = self.git.inspect_repository(&repository, options);
         let inspection = self.before_deadline(&context, inspection).await?;
         let mut checks = inspection.checks;
         if repository.membership.is_some() {
@@ -85,7 +85,7 @@ impl Api {
         }
         let probes_statuses = request.create_webhook || request.start_run;
         let options = InspectionOptions { probes_statuses, suggests_pipeline: true };
-        let inspection = self.node.inspect_repository(&repository, options);
+        let inspection = self.git.inspect_repository(&repository, options);
         let inspection = self.before_deadline(&context, inspection).await?;
         let delivery = match inspection.latest_push.filter(|_| request.start_run) {
             Some(push) => Some(self.deliver_push(&repository, push, &context).await?),
@@ -100,7 +100,7 @@ impl Api {
             repository: Some(self.repository_message(&repository)),
             checks,
             webhook_instructions: if has_webhooks && !has_webhook {
-                describe_manual_setup(&repository, &self.node.webhook_url(&repository.name))
+                describe_manual_setup(&repository, &self.git.webhook_url(&repository.name))
             } else {
                 String::new()
             },
@@ -126,7 +126,7 @@ impl Api {
             return self.check_private_access(repository, stored, context).await;
         }
         let problem =
-            self.before_deadline(context, self.node.find_access_problem(repository)).await?;
+            self.before_deadline(context, self.git.find_access_problem(repository)).await?;
         let Some(problem) = problem else { return Ok(()) };
         let outcome = if stored.is_none() { "was not added" } else { "was not changed" };
         let message = format!("the repository {} {outcome}: {problem}", repository.name);
@@ -143,7 +143,7 @@ impl Api {
         if context.caller.can_access_all() || repository.has_restricted_addresses {
             return Ok(false);
         }
-        match self.before_deadline(context, self.node.check_public_addresses(repository)).await {
+        match self.before_deadline(context, self.git.check_public_addresses(repository)).await {
             Err(fault) if fault.code() == codes::DENIED_ADDRESS => Ok(true),
             result => result.map(|()| false),
         }
@@ -159,8 +159,7 @@ impl Api {
     ) -> Result<()> {
         let (token, app) = (repository.token.clone(), repository.app.clone());
         let checked = Repository { token, app, ..stored.clone() };
-        let problem =
-            self.before_deadline(context, self.node.find_access_problem(&checked)).await?;
+        let problem = self.before_deadline(context, self.git.find_access_problem(&checked)).await?;
         if problem.is_none() {
             return Ok(());
         }
@@ -183,9 +182,9 @@ impl Api {
     ) -> Result<Repository> {
         let (repository, _) = self.find_repository(name, context).await?;
         if !context.caller.can_access_all() {
-            self.before_deadline(context, self.node.check_public_addresses(&repository)).await?;
+            self.before_deadline(context, self.git.check_public_addresses(&repository)).await?;
         }
-        let forge = self.before_deadline(context, self.node.detect_forge(&repository)).await?;
+        let forge = self.before_deadline(context, self.git.detect_forge(&repository)).await?;
         Ok(Repository { forge, ..repository })
     }
 
@@ -211,21 +210,21 @@ impl Api {
             let mut changed = stored.clone();
             change(&mut changed);
             if changed == stored {
-                return self.node.complete_repository(changed).await;
+                return self.git.complete_repository(changed).await;
             }
             match self.write_stored(key.clone(), &changed, version, context).await {
                 Err(fault) if fault.code() == codes::CONFLICT_OBJECT_CHANGED => {}
                 Err(fault) => return Err(fault),
-                Ok(()) => return self.node.complete_repository(changed).await,
+                Ok(()) => return self.git.complete_repository(changed).await,
             }
         }
     }
 
     async fn read_activity(&self, repository: &Repository) -> Result<Activity> {
-        let (node, name) = (self.node.clone(), repository.name.clone());
+        let (git, name) = (self.git.clone(), repository.name.clone());
         blocking(move || {
             let mut activity = Activity::default();
-            node.visit_deliveries(&name, &mut |delivery| {
+            git.visit_deliveries(&name, &mut |delivery| {
                 activity.has_webhook_delivery |= !delivery.is_from_comparison();
                 activity.has_run |= delivery.findings.iter().any(|finding| finding.run.is_some());
             })?;
@@ -241,7 +240,7 @@ impl Api {
         context: &RequestContext,
     ) -> Result<Repository> {
         check_secret_may_be_sent(repository, &context.caller)?;
-        let id = self.before_deadline(context, self.node.set_up_webhook(repository)).await?;
+        let id = self.before_deadline(context, self.git.set_up_webhook(repository)).await?;
         context.caller.add_audit_detail("webhook set up");
         let remember = |stored: &mut Repository| {
             stored.webhook_id = (stored.secret == repository.secret).then(|| id.clone());
@@ -263,7 +262,7 @@ impl Api {
         let key = delivery_key(&repository.name, &delivery.id);
         match self.read_stored::<Delivery>(key.clone()).await? {
             None => {
-                self.node.check_backlog(&repository.name, &delivery).await?;
+                self.git.check_backlog(&repository.name, &delivery).await?;
                 self.write_stored(key.clone(), &delivery, 0, context).await?;
             }
             Some((known, version)) if !repository.accepts(&known.registration) => {
@@ -284,8 +283,8 @@ impl Api {
             }
             tokio::time::sleep(START_CHECK_INTERVAL).await;
         }
-        let (node, name) = (self.node.clone(), repository.name.clone());
-        tenon_node::blocking(move || node.add_progress(&name, &mut delivery).map(|()| delivery))
+        let (git, name) = (self.git.clone(), repository.name.clone());
+        tenon_service::blocking(move || git.add_progress(&name, &mut delivery).map(|()| delivery))
             .await
     }
 }

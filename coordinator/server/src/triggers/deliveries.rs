@@ -11,13 +11,14 @@ use tenon_forge::{
     AppWebhook, CommitState, Delivery as StoredDelivery, Repository as StoredRepository, Stage,
     WebhookContent, WebhookRequest, is_same_server,
 };
-use tenon_node::object_keys::{delivery_key, repository_key};
-use tenon_node::repositories::{ARRIVED_BEFORE_MOVE, ParsedWebhook};
-use tenon_node::{Handle, blocking};
+use tenon_git::GitService;
+use tenon_git::repositories::{ARRIVED_BEFORE_MOVE, ParsedWebhook};
 use tenon_proto::control::v1::{
     Delivery, DeliveryRun, DeliveryStatus, ListDeliveriesRequest, ListDeliveriesResponse,
     RepeatDeliveryRequest,
 };
+use tenon_service::blocking;
+use tenon_service::object_keys::{delivery_key, repository_key};
 
 use super::shared_webhooks::{find_signer, not_configured};
 use crate::access::now;
@@ -40,8 +41,8 @@ impl Api {
             }
             name => vec![self.find_repository(name, &context).await?.0.name],
         };
-        let node = self.node.clone();
-        let deliveries = blocking(move || newest_deliveries(&node, &names)).await?;
+        let git = self.git.clone();
+        let deliveries = blocking(move || newest_deliveries(&git, &names)).await?;
         Ok(ListDeliveriesResponse { deliveries })
     }
 
@@ -139,8 +140,8 @@ impl Api {
         headers: &BTreeMap<String, String>,
         body: &Bytes,
     ) -> Result<ParsedWebhook> {
-        let (node, headers, body) = (self.node.clone(), headers.clone(), body.clone());
-        blocking(move || node.parse_webhook(headers, &body)).await
+        let (git, headers, body) = (self.git.clone(), headers.clone(), body.clone());
+        blocking(move || git.parse_webhook(headers, &body)).await
     }
 
     /// Stores an authenticated request as a delivery of a repository.
@@ -198,7 +199,7 @@ impl Api {
         if is_test && sent.is_echo() {
             return Ok(delivery_message(name, &new));
         }
-        self.node.check_backlog(name, &new).await?;
+        self.git.check_backlog(name, &new).await?;
         let key = delivery_key(&repository.name, &new.id);
         match self.write_stored(key.clone(), &new, 0, context).await {
             Err(fault) if fault.code() == codes::CONFLICT_OBJECT_EXISTS => {}
@@ -267,7 +268,7 @@ impl Api {
             found = self.read_stored(key).await?;
         }
         let Some((found, _)) = found else { return Ok(None) };
-        self.node.complete_repository(found).await.map(Some)
+        self.git.complete_repository(found).await.map(Some)
     }
 }
 
@@ -299,12 +300,12 @@ pub(super) fn select_delivery<'a, T>(
 
 /// Returns the deliveries of repositories, beginning with the newest. Omits the oldest if the list
 /// would exceed [`MAX_LIST_BYTES`].
-fn newest_deliveries(node: &Handle, repositories: &[String]) -> Result<Vec<Delivery>> {
+fn newest_deliveries(git: &GitService, repositories: &[String]) -> Result<Vec<Delivery>> {
     let (mut newest, mut bytes) = (BTreeMap::new(), 0);
     let mut failure = None;
     for name in repositories {
-        node.visit_deliveries(name, &mut |mut stored| {
-            failure = failure.take().or(node.add_progress(name, &mut stored).err());
+        git.visit_deliveries(name, &mut |mut stored| {
+            failure = failure.take().or(git.add_progress(name, &mut stored).err());
             let message = delivery_message(name, &stored);
             bytes += message.encoded_len();
             newest.insert((Reverse(stored.received_ms), name, stored.id), message);

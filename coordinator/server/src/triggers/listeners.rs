@@ -6,16 +6,18 @@ use std::sync::Arc;
 use schemars::JsonSchema;
 use serde::Serialize;
 use tenon_fault::{Fault, Result, codes};
-use tenon_node::listeners::{
+use tenon_git::GitService;
+use tenon_git::listeners::{
     ConfiguredListener, EVENT_LISTENER, LISTENER_PERMISSIONS, ListenerDelivery, ListenerName,
     ListenerPermissions,
 };
-use tenon_node::{Handle, ObjectChange, blocking};
+use tenon_node::Handle;
 use tenon_proto::control::v1::{
     Delivery, ListDeliveriesResponse, ListListenerDeliveriesRequest, ListListenersRequest,
     ListListenersResponse, Listener, RepeatListenerDeliveryRequest, SetListenerPermissionsRequest,
 };
 use tenon_query::fields;
+use tenon_service::{ObjectChange, blocking};
 use tenon_triggers::Request;
 
 use super::deliveries::{delivery_message, select_delivery};
@@ -61,7 +63,7 @@ impl Api {
         // The audit log is the only record of a refused request.
         context.caller.add_audit_detail(format!("listener {name}"));
         let uid = listener.permissions.uid.clone();
-        let received = self.node.receive_request(listener, request, has_token, context.deadline);
+        let received = self.git.receive_request(listener, request, has_token, context.deadline);
         let received = self.clients.serve_listener(&name.namespace, received);
         let id = self.before_deadline(context, received).await?;
         let id = id.ok_or_else(|| authentication_error(&name))?;
@@ -83,6 +85,7 @@ impl Api {
             context.caller.check_namespace(fields::namespace(namespace)?)?;
         }
         self.barrier(&context).await?;
+        let git = self.git.clone();
         let (node, namespaces) = (self.node.clone(), namespaces_to_list(&context.caller, wanted));
         blocking(move || {
             let mut names = Vec::new();
@@ -92,7 +95,7 @@ impl Api {
                     ControlFlow::Continue(())
                 })?;
             }
-            let listeners = names.iter().filter_map(|name| describe_listener(&node, name));
+            let listeners = names.iter().filter_map(|name| describe_listener(&node, &git, name));
             Ok(ListListenersResponse { listeners: listeners.collect() })
         })
         .await
@@ -134,8 +137,9 @@ impl Api {
         let content = Some(serde_json::to_value(new).map_err(Fault::internal)?);
         let key = listener.name.key(LISTENER_PERMISSIONS);
         self.change_object(ObjectChange { key, content, expected: None }, &context).await?;
-        let (node, name) = (self.node.clone(), listener.name.clone());
-        blocking(move || describe_listener(&node, &name).ok_or_else(|| name.not_found())).await
+        let (node, git, name) = (self.node.clone(), self.git.clone(), listener.name.clone());
+        blocking(move || describe_listener(&node, &git, &name).ok_or_else(|| name.not_found()))
+            .await
     }
 
     /// Lists the recent deliveries of a listener. The newest delivery comes first.
@@ -145,10 +149,10 @@ impl Api {
         context: RequestContext,
     ) -> Result<ListDeliveriesResponse> {
         let listener = self.find_listener(&request.namespace, &request.name, &context).await?;
-        let node = self.node.clone();
+        let git = self.git.clone();
         blocking(move || {
             let convert = |stored: &ListenerDelivery| to_message(&listener.name, stored);
-            let deliveries = node.map_listener_deliveries(&listener.name, convert)?;
+            let deliveries = git.map_listener_deliveries(&listener.name, convert)?;
             Ok(ListDeliveriesResponse { deliveries })
         })
         .await
@@ -161,8 +165,8 @@ impl Api {
         context: RequestContext,
     ) -> Result<Delivery> {
         let listener = self.find_listener(&request.namespace, &request.name, &context).await?;
-        let (node, name) = (self.node.clone(), listener.name.clone());
-        let ids = blocking(move || node.listener_delivery_ids(&name)).await?;
+        let (git, name) = (self.git.clone(), listener.name.clone());
+        let ids = blocking(move || git.listener_delivery_ids(&name)).await?;
         let id = select_delivery(&ids, String::as_str, &request.id, "listeners")?;
         context.caller.add_audit_detail(format!("delivery {id}"));
         let key = listener.name.delivery_key(id);
@@ -177,7 +181,7 @@ impl Api {
             } else {
                 stored.delivery.repeat();
             }
-            let change = tenon_node::stored::change(key.clone(), &stored, version)?;
+            let change = tenon_service::stored::change(key.clone(), &stored, version)?;
             let changed = self.node.change_object(change, context.deadline);
             match self.before_deadline(&context, changed).await {
                 // The leader has changed the stored delivery at the same time, so this tries again.
@@ -202,8 +206,8 @@ impl Api {
     }
 
     async fn read_listener(&self, name: &ListenerName) -> Result<Arc<ConfiguredListener>> {
-        let (node, name) = (self.node.clone(), name.clone());
-        blocking(move || node.find_listener(&name)?.ok_or_else(|| name.not_found())).await
+        let (git, name) = (self.git.clone(), name.clone());
+        blocking(move || git.find_listener(&name)?.ok_or_else(|| name.not_found())).await
     }
 }
 
@@ -221,21 +225,21 @@ fn authentication_error(listener: &ListenerName) -> Fault {
 
 /// Converts a listener to a message, or returns `None` if it was deleted. An unreadable listener
 /// does not hide the others. Blocks the thread.
-fn describe_listener(node: &Handle, name: &ListenerName) -> Option<Listener> {
+fn describe_listener(node: &Handle, git: &GitService, name: &ListenerName) -> Option<Listener> {
     let mut message = Listener {
         name: name.name.clone(),
         namespace: name.namespace.clone(),
         url: name.url(&node.public_url()),
         ..Listener::default()
     };
-    let problems = node.find_listener(name).transpose()?.and_then(|listener| {
+    let problems = git.find_listener(name).transpose()?.and_then(|listener| {
         let permissions = &listener.permissions;
         message.needs_token = listener.triggers.needs_token() && !permissions.anonymous;
         message.allows_anonymous = permissions.anonymous;
         message.allows_forks = permissions.forks;
         message.allows_other_namespaces = permissions.other_namespaces;
         message.task_namespaces = permissions.task_namespaces.iter().cloned().collect();
-        node.find_listener_problems(&listener)
+        git.find_listener_problems(&listener)
     });
     message.problems = problems.unwrap_or_else(|fault| vec![fault.to_string()]);
     Some(message)

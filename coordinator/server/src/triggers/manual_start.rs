@@ -2,7 +2,7 @@
 
 use prost::Message as _;
 use tenon_fault::{Fault, Result, codes};
-use tenon_node::repositories::StartRequest;
+use tenon_git::repositories::StartRequest;
 use tenon_proto::control::v1::{
     ListRepositoryPipelinesRequest, ListRepositoryPipelinesResponse, RepositoryPipeline, Run,
     StartRepositoryRunRequest,
@@ -19,14 +19,14 @@ impl Api {
         context: RequestContext,
     ) -> Result<ListRepositoryPipelinesResponse> {
         let (repository, _) = self.find_repository(&request.name, &context).await?;
-        let fetch = self.node.fetch_revision(&repository, &request.git_ref);
+        let fetch = self.git.fetch_revision(&repository, &request.git_ref);
         let revision = self.before_deadline(&context, fetch).await?;
         let (commit, title) = revision.commit();
         let is_operator = context.caller.is_operator_of(&repository.namespace);
         let may_set_params = revision.check_may_set_params(is_operator);
         let mut pipelines = revision.list_pipelines(None)?;
         if !is_operator && may_set_params.is_ok() {
-            self.node.add_params_refusals(&revision, &mut pipelines).await;
+            self.git.add_params_refusals(&revision, &mut pipelines).await;
         }
         let mut params_refusal = may_set_params.err().map(|it| it.0.message).unwrap_or_default();
         // Everybody can choose from an `enum`, so the refusal then only concerns the other pipelines.
@@ -56,7 +56,7 @@ impl Api {
             [&b"repository"[..], &request.encode_to_vec()].concat()
         })?;
         let (repository, _) = self.find_repository(&request.name, &context).await?;
-        let fetch = self.node.fetch_revision(&repository, &request.git_ref);
+        let fetch = self.git.fetch_revision(&repository, &request.git_ref);
         let revision = self.before_deadline(&context, fetch).await?;
         let (git_ref, (commit, _)) = (revision.git_ref(), revision.commit());
         context.caller.add_audit_detail(format!("{git_ref} at {commit}"));
@@ -74,7 +74,7 @@ impl Api {
             key,
         };
         let started =
-            self.before_deadline(&context, self.node.start_revision(&revision, &start)).await?;
+            self.before_deadline(&context, self.git.start_revision(&revision, &start)).await?;
         context.caller.add_audit_detail(format!("run {}", started.run.id));
         Ok(started.run)
     }

@@ -5,19 +5,19 @@ use tenon_fault::{Fault, Result, codes};
 use tenon_forge::{
     AppWebhook, Connection as StoredConnection, Forge, ListedRepository, Repository, SelectionRule,
 };
-use tenon_limits::Limit;
-use tenon_node::ObjectChange;
-use tenon_node::object_keys::repository_key;
-use tenon_node::repositories::organisations::{
+use tenon_git::repositories::organisations::{
     CONNECTION, connection_key, connection_state_key, derive_name, describe_warnings,
     find_token_expiry,
 };
+use tenon_limits::Limit;
 use tenon_proto::control::v1::{
     AddConnectionRequest, AddConnectionResponse, Connection, GetConnectionRequest,
     ListConnectionsRequest, ListConnectionsResponse, RemoveConnectionRequest,
     RemoveConnectionResponse, RepositoryCheck, SkippedRepository,
 };
 use tenon_replica::replica::ObjectKey;
+use tenon_service::ObjectChange;
+use tenon_service::object_keys::repository_key;
 
 use super::organisation_settings::{apply_settings, invalid};
 use super::repositories::generate_secret;
@@ -47,7 +47,7 @@ impl Api {
         };
         context.caller.add_audit_detail(format!("connection {name}"));
         self.barrier(&context).await?;
-        let previous = self.node.read_connection(&name).await?;
+        let previous = self.git.read_connection(&name).await?;
         if previous.is_none() && request.must_exist {
             return Err(no_such_connection(&name));
         }
@@ -61,7 +61,7 @@ impl Api {
         self.check_is_only_connection(&connection).await?;
         let placeholder = connection.to_placeholder();
         connection.forge =
-            self.before_deadline(&context, self.node.detect_forge(&placeholder)).await?;
+            self.before_deadline(&context, self.git.detect_forge(&placeholder)).await?;
         if connection.forge.is_none() {
             let message = format!("no supported forge responds at {}", connection.url);
             return Err(Fault::new(codes::INVALID_REPOSITORY_ACCESS, message)
@@ -71,7 +71,7 @@ impl Api {
         // Other changes, such as ending the sharing of a repository, must work while the forge is down.
         let mut listing = Vec::new();
         if request.join || !request.share.is_empty() || !has_same_access(&connection, &previous) {
-            let list = self.node.list_organisation(&connection);
+            let list = self.git.list_organisation(&connection);
             listing = self.before_deadline(&context, list).await?.repositories;
             connection.shared_paths = connection.find_shared_paths(&listing);
         }
@@ -89,7 +89,7 @@ impl Api {
             response.joined = self.join_repositories(&connection, &listing, &context).await?;
         }
         if request.create_webhook {
-            let set_up = self.node.set_up_connection_webhook(&connection);
+            let set_up = self.git.set_up_connection_webhook(&connection);
             match self.before_deadline(&context, set_up).await {
                 Ok(id) => connection.webhook_id = Some(id),
                 Err(fault) => response.webhook_error = fault.0.message.clone(),
@@ -109,7 +109,7 @@ impl Api {
                 response.secret.clone_from(&stored.secret);
             }
         }
-        let all = self.node.read_repositories().await?;
+        let all = self.git.read_repositories().await?;
         response.connection = Some(self.connection_message(&stored, &all).await?);
         Ok(response)
     }
@@ -177,7 +177,7 @@ impl Api {
         context: &RequestContext,
     ) -> Result<()> {
         let (mut missing, mut renumbered) = (Vec::new(), Vec::new());
-        for repository in self.node.read_repositories().await? {
+        for repository in self.git.read_repositories().await? {
             let Some(member) = connection.membership_of(&repository) else { continue };
             match connection.find_member(member, listing) {
                 None if !member.is_replaced => missing.push(repository.name.clone()),
@@ -212,7 +212,7 @@ impl Api {
         listing: &[ListedRepository],
         context: &RequestContext,
     ) -> Result<Vec<String>> {
-        let all = self.node.read_repositories().await?;
+        let all = self.git.read_repositories().await?;
         let mut joined = Vec::new();
         for listed in listing {
             if connection.select(&listed.path).is_none() {
@@ -251,7 +251,7 @@ impl Api {
         context: RequestContext,
     ) -> Result<ListConnectionsResponse> {
         self.barrier(&context).await?;
-        let all = self.node.read_repositories().await?;
+        let all = self.git.read_repositories().await?;
         let mut connections = Vec::new();
         for connection in self.read_all::<StoredConnection>(CONNECTION, None).await? {
             connections.push(self.connection_message(&connection, &all).await?);
@@ -267,7 +267,7 @@ impl Api {
         let connection = self.find_connection(&request.name, &context).await?;
         // The state is read first, so that the repositories are complete when it says so.
         let mut message = self.connection_message(&connection, &[]).await?;
-        message.repositories = member_names(&connection, &self.node.read_repositories().await?);
+        message.repositories = member_names(&connection, &self.git.read_repositories().await?);
         Ok(message)
     }
 
@@ -284,7 +284,7 @@ impl Api {
             stored.revision += 1;
         };
         let connection = self.update_connection(&connection, &deselect, &context).await?;
-        let repositories = member_names(&connection, &self.node.read_repositories().await?);
+        let repositories = member_names(&connection, &self.git.read_repositories().await?);
         for name in &repositories {
             let (member, version) = self.find_repository(name, &context).await?;
             if request.remove_repositories {
@@ -321,12 +321,12 @@ impl Api {
         repository: &Repository,
         context: &RequestContext,
     ) -> Result<()> {
-        let Some(connection) = self.node.read_connection_of(repository).await? else {
+        let Some(connection) = self.git.read_connection_of(repository).await? else {
             return Ok(());
         };
         let member = connection.membership_of(repository).filter(|member| !member.is_replaced);
         let is_missing =
-            self.node.read_connection_state(&connection).await?.missing.contains(&repository.name);
+            self.git.read_connection_state(&connection).await?.missing.contains(&repository.name);
         let exclude = |stored: &mut StoredConnection| {
             stored.excluded.extend(member.filter(|_| !is_missing).map(|one| one.path.clone()));
             stored.revision += 1;
@@ -339,10 +339,10 @@ impl Api {
         &self,
         repository: &Repository,
     ) -> Result<Vec<RepositoryCheck>> {
-        let Some(connection) = self.node.read_connection_of(repository).await? else {
+        let Some(connection) = self.git.read_connection_of(repository).await? else {
             return Ok(Vec::new());
         };
-        let mut state = self.node.read_connection_state(&connection).await?;
+        let mut state = self.git.read_connection_state(&connection).await?;
         // The caller may have no access to the other members.
         state.missing.retain(|name| *name == repository.name);
         let create = |what: &str, good, message| RepositoryCheck {
@@ -368,7 +368,7 @@ impl Api {
     ) -> Result<StoredConnection> {
         context.caller.add_audit_detail(format!("connection {name}"));
         self.barrier(context).await?;
-        self.node.read_connection(name).await?.ok_or_else(|| no_such_connection(name))
+        self.git.read_connection(name).await?.ok_or_else(|| no_such_connection(name))
     }
 
     fn describe_manual_webhook(&self, connection: &StoredConnection) -> String {
@@ -383,7 +383,7 @@ impl Api {
             "Create a webhook in the settings of the {owner}. Enter the URL {}, the secret and the \
              content type application/json, and select these events: {events}. Until then, Tenon \
              looks for changes every {} s.",
-            self.node.connection_webhook_url(&connection.name),
+            self.git.connection_webhook_url(&connection.name),
             connection.listing_interval().as_secs()
         )
     }
@@ -393,7 +393,7 @@ impl Api {
         connection: &StoredConnection,
         all: &[Repository],
     ) -> Result<Connection> {
-        let state = self.node.read_connection_state(connection).await?;
+        let state = self.git.read_connection_state(connection).await?;
         let format_rule = |rule: &SelectionRule| match &rule.namespace {
             Some(namespace) => format!("{}={namespace}", rule.pattern),
             None => rule.pattern.clone(),
@@ -412,7 +412,7 @@ impl Api {
             excluded: connection.excluded.iter().cloned().collect(),
             shared: connection.shared.iter().cloned().collect(),
             poll_ms: connection.listing_interval().as_millis().try_into().unwrap_or(u64::MAX),
-            webhook: self.node.connection_webhook_url(&connection.name),
+            webhook: self.git.connection_webhook_url(&connection.name),
             created_at: Time(connection.created_ms).to_string(),
             listed_at,
             discovering: !state.is_current(connection),

@@ -3,15 +3,15 @@
 use tenon_engine::Time;
 use tenon_fault::{Fault, Result, codes};
 use tenon_forge::{AppWebhook, Repository as StoredRepository, is_same_server};
+use tenon_git::repositories::organisations::derive_name;
 use tenon_id_tokens::Issuer;
-use tenon_node::ObjectChange;
-use tenon_node::object_keys::{branches_key, delivery_key, repository_key};
-use tenon_node::repositories::organisations::derive_name;
 use tenon_proto::control::v1::{
     AddRepositoryRequest, AddRepositoryResponse, GetRepositoryRequest, ListRepositoriesRequest,
     ListRepositoriesResponse, RemoveRepositoryRequest, RemoveRepositoryResponse, Repository,
 };
 use tenon_query::fields;
+use tenon_service::ObjectChange;
+use tenon_service::object_keys::{branches_key, delivery_key, repository_key};
 use tenon_tekton::names::is_subdomain;
 
 use super::connection::has_same_access;
@@ -83,7 +83,7 @@ impl Api {
         let version = known.as_ref().map_or(0, |(_, version)| *version);
         let mut repository = match known {
             Some((known, _)) => {
-                let known = self.node.complete_repository(known).await?;
+                let known = self.git.complete_repository(known).await?;
                 if known.membership.is_some() && known.has_page_url(&url) {
                     url.clone_from(&known.url);
                 }
@@ -120,13 +120,13 @@ impl Api {
             check_grants_no_shared_rights(&repository, &request)?;
         }
         apply_settings(&mut repository, &request)?;
-        repository = self.node.complete_repository(repository).await?;
+        repository = self.git.complete_repository(repository).await?;
         if let Some(is_public) = request.public {
             context.caller.add_audit_detail(if is_public { "public" } else { "private" });
         }
         let has_new_api = repository.api.is_some() && repository.api != previous.api;
         if is_limited && (has_new_url || has_new_api) {
-            self.before_deadline(&context, self.node.check_public_addresses(&repository)).await?;
+            self.before_deadline(&context, self.git.check_public_addresses(&repository)).await?;
             check_credentials_are_own(&repository, &request)?;
             repository.has_restricted_addresses = true;
         } else if repository.has_new_api_server(&previous) {
@@ -149,7 +149,7 @@ impl Api {
             self.check_access(&repository, (!is_new).then_some(&previous), &context).await?;
         }
         if request.fork_token.is_some() || has_new_url {
-            let check = self.node.require_read_only_fork_token(&repository);
+            let check = self.git.require_read_only_fork_token(&repository);
             self.before_deadline(&context, check).await?;
         }
         let mut secret = String::new();
@@ -263,7 +263,7 @@ impl Api {
         let (repository, version) = found
             .filter(|(it, _)| context.caller.can_access(&it.namespace))
             .ok_or_else(|| no_such_repository(name))?;
-        Ok((self.node.complete_repository(repository).await?, version))
+        Ok((self.git.complete_repository(repository).await?, version))
     }
 
     pub(crate) async fn visible_repositories(
@@ -271,7 +271,7 @@ impl Api {
         context: &RequestContext,
     ) -> Result<Vec<StoredRepository>> {
         self.barrier(context).await?;
-        let mut all = self.node.read_repositories().await?;
+        let mut all = self.git.read_repositories().await?;
         all.retain(|it| context.caller.can_access(&it.namespace));
         Ok(all)
     }
@@ -295,8 +295,8 @@ impl Api {
             // In the API, 0 means that the repository has no polling interval of its own.
             poll_ms: it.poll_ms.unwrap_or_default(),
             webhook: match &connection {
-                Some(name) => self.node.connection_webhook_url(name),
-                None => self.node.webhook_url(&it.name),
+                Some(name) => self.git.connection_webhook_url(name),
+                None => self.git.webhook_url(&it.name),
             },
             connection: connection.unwrap_or_default(),
             created_at: Time(it.created_ms).to_string(),

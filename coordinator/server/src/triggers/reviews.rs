@@ -7,9 +7,7 @@ use tenon_forge::{
     Contributor as StoredContributor, Delivery, HeldRequest, PULL_REQUEST_APPROVERS,
     PullRequestHistory, Repository, Review,
 };
-use tenon_node::ObjectChange;
-use tenon_node::object_keys::delivery_key;
-use tenon_node::repositories::keys::{
+use tenon_git::repositories::keys::{
     CONTRIBUTOR, HELD_REQUEST, contributor_key, held_request_key, history_key, repository_scope,
 };
 use tenon_proto::control::v1::{
@@ -18,6 +16,8 @@ use tenon_proto::control::v1::{
     WaitingPullRequest, WithdrawContributorRequest,
 };
 use tenon_query::fields;
+use tenon_service::ObjectChange;
+use tenon_service::object_keys::delivery_key;
 
 use super::repositories::as_operator;
 use crate::access::now;
@@ -82,7 +82,7 @@ impl Api {
             self.add_review(&repository, id, &review, &context).await?;
         }
         let is_decided = |current: &HeldRequest| *current == held;
-        let removal = self.node.remove_held_request(&repository.name, request.number, &is_decided);
+        let removal = self.git.remove_held_request(&repository.name, request.number, &is_decided);
         self.before_deadline(&context, removal).await?;
         Ok(DecidePullRequestResponse {
             pull_request: pull_request_item(&repository, &held).pull_request,
@@ -145,7 +145,7 @@ impl Api {
             Fault::new(codes::CONFLICT_AUTHOR_UNKNOWN, message).hint("approve only this commit")
         })?;
         context.caller.add_audit_detail(format!("approved contributor {}", contributor.id));
-        let approval = self.node.approve_contributor(repository, &contributor);
+        let approval = self.git.approve_contributor(repository, &contributor);
         self.before_deadline(context, approval).await
     }
 

@@ -5,10 +5,7 @@ use tenon_engine::Time;
 use tenon_engine::origin::Starter;
 use tenon_fault::{Fault, Result, codes};
 use tenon_forge::hash;
-use tenon_node::object_keys::{SCHEDULE, schedule_key};
-use tenon_node::origins::check_namespace;
-use tenon_node::repositories::StartRequest;
-use tenon_node::{ObjectChange, blocking};
+use tenon_git::repositories::StartRequest;
 use tenon_proto::control::v1::{
     AddScheduleRequest, GetScheduleRequest, ListSchedulesRequest, ListSchedulesResponse,
     PauseScheduleRequest, RemoveScheduleRequest, RemoveScheduleResponse, Run, Schedule,
@@ -20,6 +17,9 @@ use tenon_schedule::{
     Declaration, ListenerPost, Overlap, RepositorySource, Schedule as StoredSchedule,
     ScheduleAction,
 };
+use tenon_service::object_keys::{SCHEDULE, schedule_key};
+use tenon_service::origins::check_namespace;
+use tenon_service::{ObjectChange, blocking};
 use tenon_tekton::names::is_subdomain;
 
 use crate::access::now;
@@ -148,7 +148,7 @@ impl Api {
         };
         if let Some(post) = &schedule.post {
             self.barrier(&context).await?;
-            self.node.create_scheduled_delivery(&schedule, post, "").await?;
+            self.git.create_scheduled_delivery(&schedule, post, "").await?;
         } else if schedule.source.is_none() {
             check_namespace(&self.check(submit, &context).await?, &namespace)?;
         }
@@ -200,7 +200,7 @@ impl Api {
                 .hint("omit the namespace if you specify a repository")
                 .field("namespace"));
         }
-        let fetch = self.node.fetch_revision(&repository, &request.git_ref);
+        let fetch = self.git.fetch_revision(&repository, &request.git_ref);
         let revision = self.before_deadline(context, fetch).await?;
         let is_operator = context.caller.is_operator_of(&repository.namespace);
         let start = StartRequest {
@@ -215,7 +215,7 @@ impl Api {
             key: None,
         };
         let pipeline = revision.check_request(&start)?;
-        self.before_deadline(context, self.node.check_params_of_submitter(&revision, &start))
+        self.before_deadline(context, self.git.check_params_of_submitter(&revision, &start))
             .await?;
         request.namespace = repository.namespace;
         request.origin =
@@ -236,7 +236,7 @@ impl Api {
     ) -> Result<Run> {
         let (schedule, _) = self.find_schedule(&request.namespace, &request.name, &context).await?;
         let run =
-            self.before_deadline(&context, self.node.start_schedule(&schedule, None)).await?.run;
+            self.before_deadline(&context, self.git.start_schedule(&schedule, None)).await?.run;
         context.caller.add_audit_detail(format!("run {}", run.id));
         let key = schedule_key(&schedule.namespace, &schedule.name);
         while let Some((mut current, version)) =

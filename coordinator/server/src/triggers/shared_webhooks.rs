@@ -8,11 +8,11 @@ use tenon_forge::{
     AppWebhook, Connection, Event, EventKind, ListedRepository, OrganisationApi, Repository,
     WebhookContent, WebhookRequest, hash,
 };
-use tenon_node::blocking;
-use tenon_node::repositories::ParsedWebhook;
-use tenon_node::repositories::organisations::{APP_WEBHOOK, CONNECTION};
+use tenon_git::repositories::ParsedWebhook;
+use tenon_git::repositories::organisations::{APP_WEBHOOK, CONNECTION};
 use tenon_proto::control::v1::Delivery;
 use tenon_replica::replica::ObjectKey;
+use tenon_service::blocking;
 
 use crate::api::{Api, RequestContext};
 
@@ -48,11 +48,11 @@ impl Api {
         body: &Bytes,
         context: &RequestContext,
     ) -> Result<Delivery> {
-        let mut known = self.node.read_connection(name).await?;
+        let mut known = self.git.read_connection(name).await?;
         if known.is_none() {
             // Another coordinator may have added the connection a moment ago.
             self.barrier(context).await?;
-            known = self.node.read_connection(name).await?;
+            known = self.git.read_connection(name).await?;
         }
         let signer = find_signer(Vec::from_iter(known), |it| &it.secret, headers, body).await?;
         let Some(connection) = signer else {
@@ -157,7 +157,7 @@ impl Api {
             event.kind != EventKind::Deleted && event.is_own_code() && event.has_full_commit()
         };
         let commit = events.iter().find(is_own_commit).map(|event| event.commit.as_str());
-        let found = self.node.discover_member(connection, &listed, commit).await?;
+        let found = self.git.discover_member(connection, &listed, commit).await?;
         Ok(found.map_err(|why| format!("the repository {} starts no runs: {why}", listed.path)))
     }
 
@@ -173,7 +173,7 @@ impl Api {
             return Ok(Err("the event is about no repository".to_owned()));
         };
         self.barrier(context).await?;
-        let all = self.node.read_repositories().await?;
+        let all = self.git.read_repositories().await?;
         if let Some(meant) = webhook.select(&all, url, *id) {
             if !webhook.may_authenticate(meant) && !sent.is_proved(&meant.secret) {
                 return Ok(Err(format!(
@@ -253,7 +253,7 @@ impl Api {
 
     /// Returns all repositories, and a placeholder without a name for each connection.
     async fn read_possible_app_users(&self) -> Result<Vec<Repository>> {
-        let mut users = self.node.read_repositories().await?;
+        let mut users = self.git.read_repositories().await?;
         for connection in self.read_all::<Connection>(CONNECTION, None).await? {
             users.push(Repository { name: String::new(), ..connection.to_placeholder() });
         }

@@ -15,13 +15,14 @@ use tenon_fault::{Fault, Result, codes};
 use tenon_proto::control::v1::{Reproduction, ReproductionClaim};
 use tenon_replica::replica::RunRecord;
 use tenon_replica::wall_clock::now;
+use tenon_service::blocking;
 use tenon_tekton::snapshots::initial_snapshots;
 use tenon_tekton::v1::TaskRun;
 
 use super::rerun_files::EndedRunFiles;
+use crate::Handle;
 use crate::membership::stopping_error;
 use crate::workspaces::kept_until;
-use crate::{Handle, blocking};
 pub(super) use select_task::has_failed;
 use select_task::select_task;
 use task_run::FirstAttempt;

@@ -8,12 +8,13 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 use tenon_engine::RunId;
 use tenon_fault::Result;
+use tenon_git::listeners::{EVENT_LISTENER, ListenerName};
 use tenon_kubernetes::apply::FieldOwners;
 use tenon_kubernetes::kinds::{self, ObjectOrigin};
 use tenon_kubernetes::{events, pods};
-use tenon_node::listeners::{EVENT_LISTENER, ListenerName};
-use tenon_node::{Handle, is_definition};
+use tenon_node::Handle;
 use tenon_replica::replica::{ChangedSubject, ObjectKey, StoredObject};
+use tenon_service::is_definition;
 
 use super::object::{PackedObject, key_of, set_kind};
 use super::state::{MAX_CHANGES_BYTES, ObjectSource, SourceObjects};

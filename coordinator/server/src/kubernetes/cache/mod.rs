@@ -14,7 +14,8 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use tenon_fault::{Fault, Result};
-use tenon_node::{Handle, blocking, with_permit};
+use tenon_node::Handle;
+use tenon_service::{blocking, with_permit};
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;

@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 use tenon_kubernetes::accept::ResponseFormat;
 use tenon_kubernetes::watch::WatchEventType;
 use tenon_kubernetes::{ResourceKind, ResourceVersion};
-use tenon_node::json_size::estimate_size;
 use tenon_replica::replica::ObjectKey;
+use tenon_service::json_size::estimate_size;
 
 /// The maximum total size of an object's cached event texts, as a multiple of the object's size.
 /// The watch cache counts only objects towards its limits, so the texts need their own limit.

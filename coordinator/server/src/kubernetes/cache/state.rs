@@ -14,8 +14,8 @@ use std::sync::{Arc, OnceLock};
 use serde_json::Value;
 use tenon_engine::RunId;
 use tenon_kubernetes::ResourceVersion;
-use tenon_node::json_size::estimate_size;
 use tenon_replica::replica::ObjectKey;
+use tenon_service::json_size::estimate_size;
 
 use super::object::{CachedObject, PackedObject, SMALL_METADATA_BYTES, key_of, uid_of};
 
