@@ -3,71 +3,26 @@
 //! [`Agent::run`] works for a coordinator in the same process, and [`Agent::serve`] works for a
 //! cluster. Both use the same main loop, and only differ in the source of the sessions.
 
-use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::FutureExt;
 use tenon_proto::agent::v1::{AgentMessage, CoordinatorMessage, PrepareExitRequest};
-use tenon_tekton::pod::HostPermission;
+use tenon_task::backend::Backend;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::backend::Backend;
+use crate::agent_options::AgentOptions;
 use crate::cluster_files;
 use crate::codes;
 use crate::departure::{DepartureOptions, prepare_exit, watch_for_interruption};
 use crate::guard::{Guard, GuardOptions, OnExpiry};
-use crate::housekeeping::disk::FreeSpaceLimit;
 use crate::main_loop::{Leaving, MainLoop, Session};
 use crate::serve_options::ServeOptions;
 use crate::session::{ConnectionChange, SessionError, run_sessions};
 use crate::spool::{DiskSpool, RecoveredSpool, Spool};
 use crate::user_shells::UserShells;
 use crate::workspaces::Workspaces;
-
-/// The settings of an agent: its name, its capacity for attempts, and its local limits.
-#[derive(Clone, Debug, Default)]
-pub struct AgentOptions {
-    /// The name of the agent, which is unique in the cluster.
-    pub name: String,
-    /// The number of attempts that the agent can execute at the same time.
-    pub slots: usize,
-    /// The ULID of this agent instance (its incarnation). It survives restarts as long as the
-    /// agent's stored reports do. Report numbers restart at 1 for each new incarnation.
-    pub incarnation: String,
-    /// Labels of the agent, which a Pod's `nodeSelector` can match.
-    pub labels: HashMap<String, String>,
-    /// Taints of the agent, as `KEY[=VALUE]:EFFECT`. Only attempts that tolerate them are placed on
-    /// this agent.
-    pub taints: Vec<String>,
-    /// The number of CPUs that attempts can request in total, in thousandths of a CPU. 0 if
-    /// unknown.
-    pub cpu_millis: u64,
-    /// The memory that attempts can request in total, in bytes. 0 if unknown.
-    pub memory_bytes: u64,
-    /// Container images that are already on this machine. The list can be incomplete.
-    pub images: Vec<String>,
-    /// Patterns of the images that this agent may run, with `*` as wildcard. If empty, all images
-    /// are allowed.
-    pub allowed_images: Vec<String>,
-    /// The special permissions that Pods can have on this agent, in addition to the defaults.
-    pub grants: Vec<HostPermission>,
-    /// The free disk space that the agent needs before it accepts new work.
-    pub floor: FreeSpaceLimit,
-    /// The interval at which the agent deletes unused data. `None` means never.
-    pub house_every: Option<Duration>,
-    /// The maximum number of shells that users of the cluster can have open on this agent at the
-    /// same time.
-    pub shells: usize,
-    /// The sources of ID tokens and external secrets.
-    pub credentials: crate::CredentialSources,
-    /// The forwarder for the spans of steps. With `None`, steps get no OTLP endpoint.
-    pub span_forwarder: Option<crate::step_spans::SpanForwarder>,
-    /// The metrics that the agent updates.
-    pub metrics: crate::AgentMetrics,
-}
 
 /// An agent, which receives attempts from coordinators and executes them on one backend.
 pub struct Agent {
@@ -183,7 +138,8 @@ impl Agent {
         };
         let images = self.backend.images().await;
         let mut agent = AgentOptions { images, ..self.options };
-        agent.credentials.set_cluster(&options);
+        let issuer = options.clone();
+        agent.credentials.set_cluster(Arc::new(move || issuer.create_client()));
         agent.floor.places = self.backend.disk_paths().await;
         let (floor, health) = (agent.floor.clone(), self.backend.health());
         let options = ServeOptions { floor, health, ..options };

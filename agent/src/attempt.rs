@@ -7,13 +7,13 @@ use std::time::Duration;
 use tenon_proto::agent::v1::{
     Ended, Infra, RunSpec, Started, Stopped, TaskInvocation, ended, report,
 };
+use tenon_task::backend::{Backend, Sink};
+use tenon_task::cancel::Cancel;
+use tenon_task::clock::now_ms;
+use tenon_task::record::Mark;
 use tokio::sync::Semaphore;
 
 use crate::attempt_sink::{AttemptMessage, AttemptSink};
-use crate::backend::{Backend, Sink};
-use crate::cancel::Cancel;
-use crate::clock::now_ms;
-use crate::record::Mark;
 use crate::workspaces::{ClaimsInUse, Workspaces};
 
 /// Returns the report that an attempt has ended with the given outcome.

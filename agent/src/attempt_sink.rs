@@ -8,17 +8,18 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use futures_util::future::BoxFuture;
 use tenon_blobs::ChunkStore;
 use tenon_proto::agent::v1::{AttemptId, Ended, InputsUse, Progress, Warning, report};
+use tenon_task::CredentialSources;
+use tenon_task::backend::Sink;
+use tenon_task::clock::now_ms;
+use tenon_task::record::{AttemptMasker, PendingMark};
+use tenon_task::running_attempt::DirectoryCaches;
+use tenon_task::step_spans::SpanForwarder;
 use tokio::sync::{mpsc, oneshot};
 
-use crate::backend::Sink;
-use crate::clock::now_ms;
+use crate::AgentOptions;
 use crate::cluster_files::ClusterStore;
 use crate::directory_caches::{AttemptCaches, Saves};
 use crate::preparation::PreparationTimer;
-use crate::record::{AttemptMasker, PendingMark};
-use crate::running_attempt::DirectoryCaches;
-use crate::step_spans::SpanForwarder;
-use crate::{AgentOptions, CredentialSources};
 
 /// The beginning of the notes that are stored with the run.
 const WARNING_PREFIX: &str = "warning: ";

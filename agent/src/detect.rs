@@ -4,15 +4,13 @@
 use std::sync::Arc;
 
 use rustix::process::geteuid;
+use tenon_docker_backend::DockerBackend;
+use tenon_docker_backend::endpoint::{self, DaemonSetting};
+use tenon_kubernetes_backend::{ClusterBackend, ClusterOptions};
+use tenon_linux_backend::{HostBackend, probe, probe_containers};
+use tenon_task::backend::{Backend, BackendOptions};
+use tenon_task::error::BackendError;
 use tenon_tekton::pod::HostPermission;
-
-use crate::backend::{Backend, BackendOptions};
-use crate::backends::docker::DockerBackend;
-use crate::backends::docker::endpoint::{self, DaemonSetting};
-use crate::backends::kubernetes::{ClusterBackend, ClusterOptions};
-use crate::backends::linux::{HostBackend, probe, probe_containers};
-use crate::codes;
-use crate::error::BackendError;
 
 /// The display name of the `containers` backend, used when telling the user which backend was
 /// selected.
@@ -93,7 +91,7 @@ pub async fn detect(
                 }
                 Err(docker) if docker.code.starts_with("docker/") => {
                     let reason = match docker.code {
-                        codes::DOCKER_DENIED => {
+                        tenon_docker_backend::codes::DOCKER_DENIED => {
                             "you have no permission to use Docker: run `tenon doctor` for help"
                         }
                         _ => "no Docker daemon responds",

@@ -21,10 +21,9 @@ use std::sync::mpsc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use crate::backends::{docker, linux};
-use crate::clock::since_boot;
-use crate::directories::unique_number;
-use crate::owner::{boot_id, is_dead, owner};
+use tenon_task::clock::since_boot;
+use tenon_task::directories::unique_number;
+use tenon_task::owner::{boot_id, is_dead, owner};
 
 /// The maximum interval at which the guard process checks whether the agent's lease has expired.
 /// Also used as the retry delay after an error.
@@ -326,10 +325,12 @@ async fn enforce_lease(args: &GuardArgs) -> Result<usize, String> {
     let kill = args.on_expiry == OnExpiry::Kill;
     let count = match args.backend.as_str() {
         "docker" => {
-            let daemon = docker::connect().await.map_err(|error| error.message)?;
-            docker::freeze_all(&daemon, &args.owner, kill).await.map_err(|error| error.message)?
+            let daemon = tenon_docker_backend::connect().await.map_err(|error| error.message)?;
+            tenon_docker_backend::freeze_all(&daemon, &args.owner, kill)
+                .await
+                .map_err(|error| error.message)?
         }
-        _ => linux::freeze_all(&args.data_dir, kill),
+        _ => tenon_linux_backend::freeze_all(&args.data_dir, kill),
     };
     if count > 0 {
         eprintln!(

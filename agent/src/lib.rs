@@ -1,90 +1,50 @@
 //! The agent: receives attempts from a coordinator, executes them on a backend, and reports every
 //! event.
 //!
-//! [`Agent`] is the main component. [`backend::Backend`] is the interface that the [`backends`]
-//! implement. [`pod`] contains the code that all backends share. The agent
-//! makes no decisions about pipelines; that is the task of the engine.
+//! [`Agent`] is the main component. It makes no decisions about pipelines; that is the task of the
+//! engine. [`tenon_task`] contains the interface of backends and the code that they share. No backend
+//! imports another one.
+//!
+//! | crate | values of `--backend` |
+//! |---|---|
+//! | [`tenon_docker_backend`] | `docker` |
+//! | [`tenon_linux_backend`] | `containers` and `host` |
+//! | [`tenon_kubernetes_backend`] | `cluster` |
 
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests control their own files"))]
 
 mod agent;
-mod artifacts;
+mod agent_options;
 mod attempt;
 mod attempt_sink;
-pub mod backend;
-mod backend_options;
-pub mod backends;
-mod cache_mounts;
-mod cache_support;
-pub mod cancel;
-mod clean_copy;
-pub mod clock;
 mod cluster_files;
 pub mod codes;
-mod containers;
-mod credentials;
 mod departure;
 #[allow(clippy::disallowed_methods, reason = "only examines files of the machine")]
 pub mod detect;
-mod directories;
 pub mod directory_caches;
 #[allow(clippy::disallowed_methods, reason = "only examines files of the machine")]
 pub mod doctor;
 mod ended_attempts;
-pub mod entrypoint_binary;
-pub mod error;
-mod failure;
 pub mod guard;
-pub mod health;
-pub mod housekeeping;
-mod http_server;
-pub mod image_check;
-mod image_map;
-mod inputs;
-pub mod lease;
-mod lending;
 pub mod local_claims;
 mod main_loop;
 mod members;
-mod merged_dir;
 mod metrics;
-pub mod native;
 mod outgoing;
 mod own_thread;
-pub mod owner;
-pub mod pod;
-pub mod policy;
-pub mod pool;
 mod preparation;
-mod probe;
-mod process;
-mod proxies;
-pub mod record;
-mod run_connections;
-mod runner;
-mod running_attempt;
 mod serve_options;
 mod session;
-pub mod shell;
 pub mod spool;
-pub mod step_spans;
-mod task_files;
-pub mod test_reports;
-mod transfers;
 mod user_shells;
 mod workspaces;
-mod write_access;
 
-pub use agent::{Agent, AgentOptions};
-pub use credentials::CredentialSources;
+pub use agent::Agent;
+pub use agent_options::AgentOptions;
 pub use departure::DepartureOptions;
-pub use image_map::{ImageMap, ImageMapError};
 pub use members::Coordinators;
 pub use metrics::AgentMetrics;
 pub use serve_options::ServeOptions;
 pub use session::{ConnectionChange, SessionError};
-pub use tenon_tekton::mask;
-
-#[cfg(test)]
-#[path = "../../tests/stored-formats/check.rs"]
-mod stored_formats;
+pub use workspaces::hand_over_runs;

@@ -19,13 +19,13 @@ use tenon_confined::ConfinedDir;
 use tenon_entrypoint::lent::walk;
 use tenon_images::SubordinateIds;
 use tenon_proto::agent::v1::TaskInvocation;
+use tenon_task::backend::{Backend, Sink};
+use tenon_task::directories::{make_dir, remove_tree, user};
+use tenon_task::entrypoint_binary;
+use tenon_task::error::BackendError;
+use tenon_task::lending::{blocking, run_directly};
 
-use crate::backend::{Backend, Sink};
-use crate::backends::docker;
-use crate::directories::{make_dir, remove_tree, user};
-use crate::error::BackendError;
-use crate::lending::{blocking, run_directly};
-use crate::{codes, entrypoint_binary};
+use crate::codes;
 
 /// The name of the only backend whose steps create files with arbitrary IDs of the machine.
 const DOCKER: &str = "docker";
@@ -142,7 +142,7 @@ async fn share(data_dir: &Path, claim: &Path) -> Result<(), BackendError> {
         }
     }
     let data_dir = data_dir.canonicalize().map_err(failed)?;
-    let reason = match docker::share_directory(&data_dir, claim, &marker).await {
+    let reason = match tenon_docker_backend::share_directory(&data_dir, claim, &marker).await {
         Ok(true) => return Ok(()),
         Ok(false) => "Docker cannot change their owner".to_owned(),
         Err(error) => format!("Docker is needed to change their owner ({})", error.message),

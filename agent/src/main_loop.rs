@@ -17,20 +17,20 @@ use tenon_proto::agent::v1::{
     AgentMessage, AttemptId, CoordinatorMessage, EndRun, Hello, Infra, RunSpec, agent_message,
     coordinator_message, ended, report,
 };
+use tenon_task::backend::Backend;
+use tenon_task::cancel::Cancel;
+use tenon_task::clock::now_ms;
+use tenon_task::lease::{Lease, SentHeartbeats};
+use tenon_task::pod::RecoveredWork;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::task::{Id, JoinSet};
 use tokio_util::sync::CancellationToken;
 
-use crate::agent::AgentOptions;
+use crate::agent_options::AgentOptions;
 use crate::attempt_sink::{AttemptMessage, UnnumberedReport};
-use crate::backend::Backend;
-use crate::cancel::Cancel;
-use crate::clock::now_ms;
 use crate::ended_attempts::EndedAttempts;
 use crate::guard::{Guard, OnExpiry};
-use crate::lease::{Lease, SentHeartbeats};
 use crate::outgoing::Outgoing;
-use crate::pod::RecoveredWork;
 use crate::spool::{RecoveredSpool, Spool, SpoolError, SpoolProgress};
 use crate::workspaces::Workspaces;
 use crate::{attempt, codes};

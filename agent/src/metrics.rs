@@ -8,11 +8,11 @@ use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
-use tokio::net::TcpListener;
-
-use crate::http_server::{
+use tenon_task::http_server::{
     self, ConnectionLimit, Handler, Request, Response, error_response, response,
 };
+use tenon_task::step_spans::SpanMetrics;
+use tokio::net::TcpListener;
 
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 /// Maximum number of open connections to the endpoint.
@@ -26,9 +26,8 @@ pub struct AgentMetrics {
     pub(crate) running_tasks: Gauge,
     pub(crate) spool_full: Gauge,
     pub(crate) attempts: Counter,
-    pub(crate) spans: Counter,
-    pub(crate) spans_lost: Counter,
-    pub(crate) span_failures: Counter,
+    /// The counters for the forwarder of the spans of steps.
+    pub step_spans: SpanMetrics,
 }
 
 impl AgentMetrics {
@@ -49,11 +48,12 @@ impl AgentMetrics {
         ] {
             registry.register(name, help, gauge.clone());
         }
+        let SpanMetrics { spans, spans_lost, span_failures } = &self.step_spans;
         for (name, help, counter) in [
             ("attempts", "Attempts that have ended", &self.attempts),
-            ("spans", "Spans of steps that the tracing backend has accepted", &self.spans),
-            ("spans_lost", "Spans of steps that the agent or backend rejected", &self.spans_lost),
-            ("span_failures", "Requests with spans of steps that failed", &self.span_failures),
+            ("spans", "Spans of steps that the tracing backend has accepted", spans),
+            ("spans_lost", "Spans of steps that the agent or backend rejected", spans_lost),
+            ("span_failures", "Requests with spans of steps that failed", span_failures),
         ] {
             registry.register(name, help, counter.clone());
         }

@@ -13,8 +13,8 @@ use tenon_proto::agent::v1::{
     AgentMessage, AttemptId, Goodbye, Hello, Progress, Report, Reports,
     agent_message::Message as AgentMessageKind, report,
 };
+use tenon_task::record::PendingMark;
 
-use crate::record::PendingMark;
 use crate::spool::{Spool, SpoolError};
 
 /// The maximum number of reports that the agent sends in one message.

@@ -4,8 +4,7 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use tenon_proto::agent::v1::{Prepared, Pull, report::What};
-
-use crate::clock::now_ms;
+use tenon_task::clock::now_ms;
 
 /// The minimum preparation time that is reported for a task attempt, in milliseconds. Shorter
 /// preparations are only reported if they pulled an image.

@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 
 use tenon_client::{Access, Client, Options};
+use tenon_task::health::Health;
+use tenon_task::housekeeping::disk::FreeSpaceLimit;
 
-use crate::health::Health;
-use crate::housekeeping::disk::FreeSpaceLimit;
 use crate::members::Coordinators;
 
 /// The configuration of the agent's connection to a cluster.

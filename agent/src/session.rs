@@ -18,14 +18,14 @@ use tenon_proto::agent::v1::{
     AgentMessage, CoordinatorMessage, Goodbye, Heartbeat, Welcome, agent_message,
     coordinator_message,
 };
+use tenon_task::clock::now_ms;
+use tenon_task::health::Health;
+use tenon_task::housekeeping::disk::FreeSpaceLimit;
+use tenon_task::lease::SentHeartbeats;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
 
-use crate::clock::now_ms;
 use crate::codes;
-use crate::health::Health;
-use crate::housekeeping::disk::FreeSpaceLimit;
-use crate::lease::SentHeartbeats;
 use crate::main_loop::Session;
 use crate::serve_options::ServeOptions;
 use crate::spool::SpoolError;

@@ -19,19 +19,19 @@ use tenon_proto::agent::v1::shells_client::ShellsClient;
 use tenon_proto::agent::v1::{
     Progress, ShellCall, ShellInput, ShellOrder, ShellOutput, ShellRefusal, TaskInvocation, report,
 };
+use tenon_task::backend::{Backend, Sink};
+use tenon_task::cancel::Cancel;
+use tenon_task::error::BackendError;
+use tenon_task::record::PendingMark;
+use tenon_task::shell::{ShellRequest, Streams, TerminalOutput, TerminalSize};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tonic::Streaming;
 
-use crate::backend::{Backend, Sink};
-use crate::cancel::Cancel;
 use crate::codes;
-use crate::error::BackendError;
 use crate::own_thread::on_own_thread;
-use crate::record::PendingMark;
-use crate::shell::{ShellRequest, Streams, TerminalOutput, TerminalSize};
 use crate::workspaces::Workspaces;
 
 /// The capacity in messages of the queues for the input and the output of a shell.

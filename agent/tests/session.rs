@@ -8,18 +8,18 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use tenon_agent::backend::{Backend, Sink};
-use tenon_agent::cancel::Cancel;
-use tenon_agent::error::BackendError;
 use tenon_agent::guard::{GuardOptions, OnExpiry};
-use tenon_agent::pod::RecoveredWork;
-use tenon_agent::record::Mark;
 use tenon_agent::spool::{DiskSpool, SpoolOptions};
 use tenon_agent::{Agent, AgentOptions, ConnectionChange, Coordinators, ServeOptions};
 use tenon_proto::agent::v1::{
     AttemptId, Output, Ran, RunSpec, StepStarted, Stop, Stopped, TaskInvocation, ended, report,
 };
 use tenon_proto::control::v1::Error;
+use tenon_task::backend::{Backend, Sink};
+use tenon_task::cancel::Cancel;
+use tenon_task::error::BackendError;
+use tenon_task::pod::RecoveredWork;
+use tenon_task::record::Mark;
 use tokio::net::TcpListener;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;

@@ -56,7 +56,7 @@ spec:
 
 fn main() -> ExitCode {
     let arguments = Arguments::from_args();
-    let probe = tenon_agent::backends::linux::probe(tempfile::tempdir().unwrap().path());
+    let probe = tenon_linux_backend::probe(tempfile::tempdir().unwrap().path());
     let test = Trial::test(NAME, || {
         run_matrix_and_kill_leader();
         Ok(())

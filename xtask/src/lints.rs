@@ -28,7 +28,7 @@ pub fn check(crates: &[&Crate]) -> Result {
     clippy.args(targets.any(|target| target.kind == "lib").then_some("--lib"));
     let system_programs = crates.iter().flat_map(|selected| selected.system_programs());
     clippy.args(system_programs.flat_map(|name| ["--test", name]));
-    // Clippy creates no programs, so the agent's build script does not need to compile the entrypoint.
+    // Clippy creates no programs, so the build script of tenon-task need not compile the entrypoint.
     clippy.env("TENON_ENTRYPOINT", "/dev/null");
 
     let mut progress = Progress::new(crates);

@@ -93,7 +93,7 @@ fn run_default_tests(
 /// them. It is empty if there are none.
 fn describe_omitted_tests(selection: &TestSelection<'_>, args: &[String]) -> String {
     let groups = selection.crates.iter().filter_map(|selected| {
-        Some(format!("  {:<18}{}\n", selected.name, selected.system_tests.as_ref()?))
+        Some(format!("  {:<26}{}\n", selected.name, selected.system_tests.as_ref()?))
     });
     let groups: String = groups.collect();
     if groups.is_empty() {

@@ -4,10 +4,10 @@
 use std::path::Path;
 use std::time::Duration;
 
+use tenon_task::backend::Backend;
 use tokio_util::sync::CancellationToken;
 
 use super::{Cache, remove};
-use crate::backend::Backend;
 
 /// Caches leave 5 % of the disk free, but never reserve more than this number of bytes.
 const MAX_RESERVE_BYTES: u64 = 256 << 20;

@@ -16,15 +16,15 @@ use serde::{Deserialize, Serialize};
 use tenon_confined::ConfinedDir;
 use tenon_entrypoint::cache_job::{FILES_DIR, Ids};
 use tenon_proto::agent::v1::{AttemptId, DirectoryCacheRequest};
+use tenon_task::cache_mounts::STARTED_FILE;
+use tenon_task::directories::{entries, make_dir, remove_tree};
+use tenon_task::owner::boot_id;
+use tenon_task::pod::{Bind, Confinement};
+use tenon_task::pool::{Pool, PoolEntry, last_use};
 use tokio_util::sync::CancellationToken;
 
 use super::blocking;
 use super::key::AgentKey;
-use crate::cache_mounts::STARTED_FILE;
-use crate::directories::{entries, make_dir, remove_tree};
-use crate::owner::boot_id;
-use crate::pod::{Bind, Confinement};
-use crate::pool::{Pool, PoolEntry, last_use};
 
 /// The start of the names of pools with cached directories.
 pub const POOL_PREFIX: &str = "cache-";

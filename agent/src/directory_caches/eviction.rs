@@ -4,13 +4,13 @@ use std::path::Path;
 use std::time::Duration;
 
 use tenon_confined::ConfinedDir;
+use tenon_task::backend::Backend;
+use tenon_task::directories::entries;
+use tenon_task::housekeeping::pools::lock_evicted;
+use tenon_task::pool::{POOLS_DIR, PoolEntry, last_use};
 
 use super::entry::{CacheDir, POOL_PREFIX};
 use super::{blocking, remove};
-use crate::backend::Backend;
-use crate::directories::entries;
-use crate::housekeeping::pools::lock_evicted;
-use crate::pool::{POOLS_DIR, PoolEntry, last_use};
 
 /// The name of the file whose time tells when local runs have last evicted directories.
 const EVICTED_FILE: &str = "pools-evicted";

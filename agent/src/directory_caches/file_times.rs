@@ -14,11 +14,11 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use tenon_confined::ConfinedDir;
 use tenon_entrypoint::cache_job::{CacheAction, TimeShift};
+use tenon_task::cache_mounts::{CACHES_DIR, caches_dir};
+use tenon_task::directories::{entries, remove_tree};
+use tenon_task::pod::PodDir;
 
 use super::sources::{self, Record, Records, Source, Workspace};
-use crate::cache_mounts::{CACHES_DIR, caches_dir};
-use crate::directories::{entries, remove_tree};
-use crate::pod::PodDir;
 
 /// The name of the file with the earliest modification time that a running attempt allows for each
 /// source file. Other attempts on the same claim must not set older times.
@@ -191,10 +191,11 @@ mod tests {
     use std::fs;
     use std::time::Duration;
 
+    use tenon_task::owner::Owner;
+    use tenon_task::pod::Bind;
+
     use super::*;
     use crate::directory_caches::step_changes::SourceState;
-    use crate::owner::Owner;
-    use crate::pod::Bind;
 
     const SECOND: i64 = 1_000_000_000;
 
@@ -227,7 +228,7 @@ mod tests {
         /// Starts an attempt. Returns the times of `edited` and `same`, and the shift of the cache.
         fn start(&self, name: &str, is_own: bool, baseline: Baseline) -> (i64, i64, TimeShift) {
             let dir = PodDir::of(self.0.path(), name).unwrap();
-            crate::owner::own_directory(&caches_dir(&dir), &Owner::Process).unwrap();
+            tenon_task::owner::own_directory(&caches_dir(&dir), &Owner::Process).unwrap();
             let (mut workspaces, mut baselines) = ([self.workspace(is_own)], [baseline]);
             let adjusted = adjust(&dir, self.0.path(), &mut workspaces, &mut baselines).unwrap();
             assert!(is_own || adjusted.actions.is_empty());

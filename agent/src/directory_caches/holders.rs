@@ -8,13 +8,14 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use tenon_task::directories::entries;
+use tenon_task::owner::directories_of;
+use tenon_task::pod::runs_dir;
+use tenon_task::pool::last_use;
+use tenon_task::run_connections::CONNECTED_MARKER;
+use tenon_task::running_attempt::Attempt;
+
 use super::entry::EntryState;
-use crate::directories::entries;
-use crate::owner::directories_of;
-use crate::pod::runs_dir;
-use crate::pool::last_use;
-use crate::run_connections::CONNECTED_MARKER;
-use crate::running_attempt::Attempt;
 
 /// The runs that have attempts or shells on this agent, as seen by one of these runs. All IDs are in
 /// lower case, as in the names of attempts.
@@ -65,10 +66,11 @@ impl Holders {
 
 #[cfg(test)]
 mod tests {
+    use tenon_task::directories::remove_tree;
+    use tenon_task::owner::{Owner, own_directory};
+    use tenon_task::run_connections::note_shared_network;
+
     use super::*;
-    use crate::directories::remove_tree;
-    use crate::owner::{Owner, own_directory};
-    use crate::run_connections::note_shared_network;
 
     #[test]
     fn a_directory_stays_with_its_cache_while_a_task_can_hold_it_open() {

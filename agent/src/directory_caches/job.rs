@@ -4,9 +4,8 @@ use std::path::{Path, PathBuf};
 
 use tenon_confined::ConfinedDir;
 use tenon_entrypoint::cache_job::{CacheAction, CacheJob};
-
-use crate::backend::Backend;
-use crate::cache_support::IdMapping;
+use tenon_task::backend::Backend;
+use tenon_task::cache_support::IdMapping;
 
 /// The name of the file with the instructions for the entrypoint's command `cache`.
 const JOB_FILE: &str = "job";

@@ -9,9 +9,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tenon_blobs::ChunkId;
 use tenon_proto::agent::v1::TaskInvocation;
+use tenon_task::pod::PodPlan;
 use tenon_tekton::pod::Pod;
-
-use crate::pod::PodPlan;
 
 /// The annotation with the names of params and objects that do not affect a task's result.
 const IGNORE_ANNOTATION: &str = "tenon.dev/cache-ignore";

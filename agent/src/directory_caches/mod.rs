@@ -1,7 +1,7 @@
 //! Directories that stay warm between runs (`tenon.dev/cache-paths` and
 //! `tenon.dev/build-cache-paths`).
 //!
-//! An attempt moves a directory out of a [pool](crate::pool) into its own directory, brings it to
+//! An attempt moves a directory out of a [pool](tenon_task::pool) into its own directory, brings it to
 //! the requested snapshot, and mounts a part of it. Afterwards it moves the directory back, and a
 //! background task saves it. A directory is therefore never in a pool while a step can change it,
 //! and the directories of lost attempts are removed with their other files.
@@ -30,18 +30,18 @@ use tenon_confined::ConfinedDir;
 use tenon_entrypoint::cache_job::Ids;
 use tenon_proto::agent::v1::ended::Outcome;
 use tenon_proto::agent::v1::{AttemptId, DirectoryCacheRequest, DirectoryCacheUse, TaskInvocation};
+use tenon_task::backend::{Backend, Sink};
+use tenon_task::cache_mounts::{self, caches_dir};
+use tenon_task::cache_support::{IdMapping, StepUser};
+use tenon_task::directories::remove_tree_async;
+use tenon_task::failure::Failure;
+use tenon_task::pod::{PodDir, PodPlan, PullPolicy, attempt_key};
+use tenon_task::run_connections::note_connections;
+use tenon_task::running_attempt::{Attempt, DirectoryCaches};
+use tenon_tekton::mask::Masker;
 use tenon_tekton::pod::{NATIVE_IMAGE, Pod};
 use tokio::sync::Mutex;
 
-use crate::backend::{Backend, Sink};
-use crate::cache_mounts::{self, caches_dir};
-use crate::cache_support::{IdMapping, StepUser};
-use crate::directories::remove_tree_async;
-use crate::failure::Failure;
-use crate::mask::Masker;
-use crate::pod::{PodDir, PodPlan, PullPolicy, attempt_key};
-use crate::run_connections::note_connections;
-use crate::running_attempt::{Attempt, DirectoryCaches};
 use entry::{CacheDir, Origin};
 pub use eviction::clear;
 pub(crate) use eviction::{evict, evict_if_due};

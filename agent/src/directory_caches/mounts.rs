@@ -8,16 +8,16 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{AtFlags, Gid, Mode, Uid, chownat, fchmod, unlinkat};
 use tenon_confined::{ConfinedDir, Visit, WalkEntry, WalkLimits, descriptor_path};
+use tenon_task::cache_mounts::{caches_dir, is_cache};
+use tenon_task::cache_support::{StepUser, resolve};
+use tenon_task::directories::{make_dir, unique_number, user};
+use tenon_task::pod::paths::{clean, is_below};
+use tenon_task::pod::{Bind, ContainerPlan, PodDir, PodPlan, runs_dir};
+use tenon_task::running_attempt::Attempt;
 use tenon_tekton::pod::Pod;
 use tenon_tekton::v1::Step;
 
 use super::entry::CacheDir;
-use crate::cache_mounts::{caches_dir, is_cache};
-use crate::cache_support::{StepUser, resolve};
-use crate::directories::{make_dir, unique_number, user};
-use crate::pod::paths::{clean, is_below};
-use crate::pod::{Bind, ContainerPlan, PodDir, PodPlan, runs_dir};
-use crate::running_attempt::Attempt;
 
 /// Directories that can neither be cached nor contain a cached directory.
 const RESERVED_TREES: [&str; 4] = ["/tekton", "/proc", "/sys", "/dev"];

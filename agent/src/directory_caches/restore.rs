@@ -6,6 +6,14 @@ use std::time::{Duration, Instant};
 use futures_util::future::join_all;
 use tenon_blobs::{Options, SnapshotId, SnapshotIndex};
 use tenon_entrypoint::cache_job::{Adaptation, CacheAction, TimeShift};
+use tenon_task::cache_mounts::caches_dir;
+use tenon_task::cache_support::IdMapping;
+use tenon_task::directories::{remove_tree, user};
+use tenon_task::failure::Failure;
+use tenon_task::owner::boot_id;
+use tenon_task::pod::{PodPlan, runs_dir};
+use tenon_task::running_attempt::Attempt;
+use tenon_task::transfers::millis;
 
 use super::disk_space::download_within_reserve;
 use super::entry::{self, CacheDir, Choice, EntryState, Origin};
@@ -14,14 +22,6 @@ use super::holders::Holders;
 use super::job::run_job;
 use super::store::Store;
 use super::{AttemptCaches, Cache, State, blocking, remove, sources};
-use crate::cache_mounts::caches_dir;
-use crate::cache_support::IdMapping;
-use crate::directories::{remove_tree, user};
-use crate::failure::Failure;
-use crate::owner::boot_id;
-use crate::pod::{PodPlan, runs_dir};
-use crate::running_attempt::Attempt;
-use crate::transfers::millis;
 
 /// The longest tick of the clock from which the kernel takes the times of files.
 const CLOCK_TICK: Duration = Duration::from_millis(10);

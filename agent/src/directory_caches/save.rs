@@ -10,6 +10,13 @@ use tenon_proto::agent::v1::ended::Outcome;
 use tenon_proto::agent::v1::{
     AttemptId, DirectoryCacheRequest, DirectoryCachesSaved, SavedDirectoryCache, report,
 };
+use tenon_task::backend::{Backend, Sink};
+use tenon_task::cache_support::IdMapping;
+use tenon_task::clock::now_ms;
+use tenon_task::directories::{remove_tree, user};
+use tenon_task::lease::LeaseView;
+use tenon_task::pool::PoolEntry;
+use tenon_tekton::mask::Masker;
 use tokio_util::sync::CancellationToken;
 
 use super::entry::{self, CacheDir, EntryState};
@@ -17,14 +24,7 @@ use super::job::run_job;
 use super::restore::in_use;
 use super::store::Store;
 use super::{Cache, State, blocking, remove};
-use crate::backend::{Backend, Sink};
-use crate::cache_support::IdMapping;
-use crate::clock::now_ms;
 use crate::cluster_files::ClusterStore;
-use crate::directories::{remove_tree, user};
-use crate::lease::LeaseView;
-use crate::mask::Masker;
-use crate::pool::PoolEntry;
 
 /// The work on cached directories that follows the end of an attempt.
 pub(crate) struct Saves {

@@ -11,13 +11,12 @@ use prost::Message as _;
 use tenon_blobs::ChunkId;
 use tenon_confined::{ConfinedDir, Visit, Visitor, WalkEntry, WalkLimits};
 use tenon_entrypoint::cache_job::modified_ns;
+use tenon_task::pod::paths::clean;
+use tenon_task::pod::{Bind, PodPlan, runs_dir};
+use tenon_task::running_attempt::Attempt;
 use tenon_tekton::k8s::Volume;
 use tenon_tekton::pod::{DIRECTORY_DRIVER, Pod};
 use tenon_tekton::v1::Step;
-
-use crate::pod::paths::clean;
-use crate::pod::{Bind, PodPlan, runs_dir};
-use crate::running_attempt::Attempt;
 
 /// The maximum number of files and directories that are listed in one workspace.
 const MAX_SOURCES: usize = 500_000;

@@ -6,9 +6,8 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
 use tenon_blobs::{ChunkStore, Error, LocalStore, Options};
+use tenon_task::lease::LeaseView;
 use tokio_util::sync::CancellationToken;
-
-use crate::lease::LeaseView;
 
 /// The disk space in bytes that the caches of a local run leave free.
 const MIN_FREE_BYTES: u64 = 1_000_000_000;
@@ -37,7 +36,7 @@ impl Store {
             return Err("this agent has no storage for caches".to_owned());
         }
         let (retries, most_restored) = (AtomicU32::new(0), AtomicU64::new(0));
-        let done = crate::transfers::retry(stop, lease, None, move |options| {
+        let done = tenon_task::transfers::retry(stop, lease, None, move |options| {
             let done = self.open().and_then(|store| work(&*store, options));
             if options.progress.has_advanced(&most_restored) {
                 retries.store(0, Ordering::Relaxed);

@@ -11,16 +11,16 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use tenon_proto::agent::v1::{AttemptId, Infra, Stop, TaskInvocation, Welcome, ended, report};
+use tenon_task::clock::since_boot;
+use tenon_task::lease::Lease;
+use tenon_task::record::Mark;
 use tokio::task::JoinSet;
 
 use super::{MainLoop, SHUTDOWN_GRACE};
 use crate::attempt_sink::AttemptSink;
-use crate::clock::since_boot;
 use crate::directory_caches::AttemptCaches;
 use crate::guard::{Guard, OnExpiry};
-use crate::lease::Lease;
 use crate::own_thread::on_own_thread;
-use crate::record::Mark;
 use crate::{attempt, codes};
 
 /// The stop reason that the coordinator sends when an attempt has been moved to another agent. The

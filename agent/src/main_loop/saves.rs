@@ -3,13 +3,13 @@
 
 use std::time::Duration;
 
+use tenon_task::housekeeping::DataInUse;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::MainLoop;
 use crate::attempt_sink::AttemptSink;
 use crate::directory_caches::{Saves, evict, evict_if_due};
-use crate::housekeeping::DataInUse;
 use crate::own_thread::on_own_thread;
 
 /// The time that a save gets to complete if the agent shuts down or leaves the cluster.

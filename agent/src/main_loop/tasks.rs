@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use tenon_proto::agent::v1::{EndRun, Ended, Infra, RunSpec, Stop, Stopped, TaskInvocation, ended};
+use tenon_task::cancel::Cancel;
+use tenon_task::clock::now_ms;
 use tokio::task::{Id, JoinError};
 
 use super::{MainLoop, SHUTDOWN_GRACE};
 use crate::attempt_sink::AttemptSink;
-use crate::cancel::Cancel;
-use crate::clock::now_ms;
 use crate::directory_caches::AttemptCaches;
 use crate::own_thread::on_own_thread;
 use crate::{attempt, codes};

@@ -13,9 +13,9 @@ use std::path::Path;
 
 use prost::Message;
 use tenon_proto::agent::v1::{AttemptId, Report};
+use tenon_task::record::Mark;
 
 use super::dropped::{DroppedOutput, DroppedOutputs};
-use crate::record::Mark;
 
 const CHECKPOINT_FILE: &str = "marks";
 

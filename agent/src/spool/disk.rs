@@ -16,13 +16,13 @@ use tenon_journal::disk::{self, Reserve};
 use tenon_journal::output::Dropped;
 use tenon_journal::{Journal, Options, Reader};
 use tenon_proto::agent::v1::{AttemptId, Output, Report, report};
+use tenon_task::record::{Mark, PendingMark};
 use tokio::sync::watch;
 
 use super::checkpoint::{Checkpoint, Marks, SpoolRecord};
 use super::dropped::DroppedOutputs;
 use super::writer::{Writer, WriterRequest};
 use super::{SpoolError, SpoolProgress};
-use crate::record::{Mark, PendingMark};
 
 /// The maximum size in bytes of a file in which reports are stored. A file is deleted when all its
 /// reports are acknowledged.
@@ -127,7 +127,8 @@ impl DiskSpool {
             dir: dir.display().to_string(),
             why: why.to_string(),
         };
-        crate::directories::make_dir(&parent, 0o700).map_err(|error| damaged(&parent, &error))?;
+        tenon_task::directories::make_dir(&parent, 0o700)
+            .map_err(|error| damaged(&parent, &error))?;
         let lock = lock(&options.data_dir)?;
         let lives = incarnations(&parent).map_err(|error| damaged(&parent, &error))?;
         let incarnation = match &lives[..] {

@@ -3,8 +3,7 @@
 
 use tenon_journal::output::Dropped;
 use tenon_proto::agent::v1::{AttemptId, Output, report};
-
-use crate::record::PendingMark;
+use tenon_task::record::PendingMark;
 
 /// A count of the output dropped from one container that has not been announced in its log yet.
 #[derive(Clone, PartialEq, Eq, prost::Message)]

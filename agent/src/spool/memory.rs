@@ -4,9 +4,9 @@ use std::collections::VecDeque;
 
 use prost::Message;
 use tenon_proto::agent::v1::Report;
+use tenon_task::record::PendingMark;
 
 use super::dropped::DroppedOutputs;
-use crate::record::PendingMark;
 
 /// The maximum total size of the reports that the coordinator has not acknowledged yet, in bytes.
 /// Above this limit, steps with much output are slowed down.

@@ -12,10 +12,10 @@ mod memory;
 mod writer;
 
 use tenon_proto::agent::v1::{AttemptId, Output, Report, report};
+use tenon_task::record::PendingMark;
 use tokio::sync::watch;
 
 use crate::codes;
-use crate::record::PendingMark;
 pub use disk::{DiskSpool, RecoveredSpool, SpoolOptions};
 pub(crate) use memory::MemorySpool;
 

@@ -10,8 +10,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use tenon_blobs::{ChunkId, ChunkStore, EncodedChunk, Error, LocalStore, Result, SnapshotId};
-
-use crate::directories::make_dir;
+use tenon_task::directories::make_dir;
 
 /// The size in bytes above which no chunks are added.
 const MAX_BYTES: u64 = 10 << 30;

@@ -12,10 +12,10 @@ use std::path::{Path, PathBuf};
 
 use tenon_proto::agent::v1::ClaimUse;
 use tenon_proto::agent::v1::claim_use::From;
+use tenon_task::directories::make_dir;
+use tenon_task::owner::boot_id;
 
 use super::is_whole;
-use crate::directories::make_dir;
-use crate::owner::boot_id;
 
 /// Identifies which version of a persistent workspace (claim) a directory contains.
 ///

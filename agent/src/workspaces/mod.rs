@@ -25,22 +25,22 @@ use tenon_proto::agent::v1::ended::Outcome;
 use tenon_proto::agent::v1::{
     AttemptId, ClaimUse, Infra, RunSpec, Stopped, TaskInvocation, Transfer, WorkspaceUse,
 };
+use tenon_task::backend::{Backend, Sink};
+use tenon_task::cancel::Cancel;
+use tenon_task::directories::{make_dir, remove_tree_async, unique_number, user};
+use tenon_task::error::BackendError;
+use tenon_task::owner::{Owner, own_directory};
+use tenon_task::pod::claims;
 use tenon_tekton::pod::Pod;
 use tokio::sync::{OwnedMutexGuard, OwnedRwLockReadGuard, RwLock};
 
 use crate::attempt_sink::AttemptSink;
-use crate::backend::{Backend, Sink};
-use crate::cancel::Cancel;
 use crate::cluster_files::ClusterStore;
 use crate::codes;
-use crate::directories::{make_dir, remove_tree_async, unique_number, user};
-use crate::error::BackendError;
-use crate::owner::{Owner, own_directory};
-use crate::pod::claims;
 use downloads::Downloads;
 use marker::Marker;
 use notes::Notes;
-pub(crate) use writers::discard_unfinished_claims;
+pub use writers::hand_over_runs;
 
 /// Saves and restores persistent workspaces (claims) on this agent, so that tasks on different
 /// agents can share files.

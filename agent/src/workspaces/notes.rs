@@ -10,10 +10,10 @@ use std::{fs, io};
 use prost::Message;
 use tenon_proto::agent::v1::ended::Outcome;
 use tenon_proto::agent::v1::{AttemptId, ClaimUse, Ended, TaskInvocation};
+use tenon_task::directories::make_dir;
+use tenon_task::pod::attempt_key;
 
 use super::marker::write_durably;
-use crate::directories::make_dir;
-use crate::pod::attempt_key;
 
 const CLAIMS_SUFFIX: &str = "uses";
 const OUTCOME_SUFFIX: &str = "outcome";

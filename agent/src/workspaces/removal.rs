@@ -1,9 +1,9 @@
 //! Keeps attempts away from the claims of a run while its directory is being removed.
 
+use tenon_task::pod::claims;
 use tokio::sync::OwnedRwLockWriteGuard;
 
 use super::{ClaimStore, Workspaces};
-use crate::pod::claims;
 
 impl Workspaces {
     /// Waits until no task attempt uses a run's workspaces. This can be after the run has ended,

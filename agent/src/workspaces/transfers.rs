@@ -7,13 +7,13 @@ use std::time::Instant;
 use tenon_blobs::{Error, Ignore, Options, SnapshotId, SnapshotIndex};
 use tenon_proto::agent::v1::claim_use::{From, Kind};
 use tenon_proto::agent::v1::{ClaimUse, Transfer};
+use tenon_task::backend::Sink;
+use tenon_task::cancel::Cancel;
+use tenon_task::directories::{make_dir, remove_tree_async, user};
+use tenon_task::transfers::{millis, retry};
 
 use super::downloads::CachedSource;
 use super::{ClaimError, ClaimStore, marker};
-use crate::backend::Sink;
-use crate::cancel::Cancel;
-use crate::directories::{make_dir, remove_tree_async, user};
-use crate::transfers::{millis, retry};
 
 impl ClaimStore {
     fn open_transfer(&self) -> Arc<CachedSource> {

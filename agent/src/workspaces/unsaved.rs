@@ -2,11 +2,11 @@
 
 use tenon_blobs::Error;
 use tenon_proto::agent::v1::ClaimUse;
+use tenon_task::cancel::Cancel;
 use tokio_util::sync::CancellationToken;
 
 use super::Workspaces;
 use super::marker::Marker;
-use crate::cancel::Cancel;
 
 impl Workspaces {
     /// Saves a workspace that no task is using, and returns the ID of the snapshot. Returns `None`

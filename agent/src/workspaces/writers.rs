@@ -12,11 +12,12 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use tenon_proto::agent::v1::AttemptId;
+use tenon_task::directories::{OWNER_FILE, entries, make_dir};
+use tenon_task::owner::{Owner, directories_of};
+use tenon_task::pod::{attempt_key, runs_dir};
 
 use super::marker::{Marker, beside, sync_parent};
 use super::notes::Notes;
-use crate::directories::{entries, make_dir};
-use crate::pod::attempt_key;
 
 const SUFFIX: &str = "writers";
 
@@ -52,9 +53,21 @@ pub(super) fn clear(dir: &Path) -> io::Result<()> {
     entries(&beside(dir, SUFFIX))?.into_iter().try_for_each(|writer| remove(&writer.path()))
 }
 
+/// Gives the directories of runs, which contain their claims, to another incarnation of an agent.
+/// That incarnation would otherwise delete them. It does not use the claims that an interrupted task
+/// has changed.
+pub fn hand_over_runs(data_dir: &Path, from: &Owner, to: &Owner) -> io::Result<()> {
+    let previous = from.name();
+    for run in directories_of(&runs_dir(data_dir), |owner| owner == previous)? {
+        discard_unfinished_claims(&run)?;
+        fs::write(run.join(OWNER_FILE), to.name())?;
+    }
+    Ok(())
+}
+
 /// Prevents further use of the claims with unfinished writers in the directory of a run. The next
 /// task gets the claim's snapshot instead.
-pub(crate) fn discard_unfinished_claims(run_dir: &Path) -> io::Result<()> {
+fn discard_unfinished_claims(run_dir: &Path) -> io::Result<()> {
     for claim in entries(&run_dir.join("claims"))? {
         let dir = claim.path();
         if entries(&beside(&dir, SUFFIX))?.into_iter().next().is_some() {

@@ -11,15 +11,15 @@ use std::time::Duration;
 
 use tenon_agent::detect;
 use tenon_agent::guard::{self, GuardOptions, OnExpiry};
-use tenon_agent::housekeeping::HousekeepingOptions;
-use tenon_agent::housekeeping::disk::FreeSpaceLimit;
-use tenon_agent::owner::{Owner, hand_over_runs};
 use tenon_agent::spool::{DiskSpool, RecoveredSpool, SpoolOptions};
 use tenon_agent::{
-    Agent, AgentOptions, ConnectionChange, Coordinators, ServeOptions, SessionError,
+    Agent, AgentOptions, ConnectionChange, Coordinators, ServeOptions, SessionError, hand_over_runs,
 };
 use tenon_client::Access;
 use tenon_client::connect::urls;
+use tenon_task::housekeeping::HousekeepingOptions;
+use tenon_task::housekeeping::disk::FreeSpaceLimit;
+use tenon_task::owner::Owner;
 use tenon_tekton::validate::label_faults;
 use tenon_trust::is_pool_serial;
 use tokio::signal::unix::SignalKind;
@@ -80,7 +80,7 @@ pub fn agent(args: &AgentArgs, server: Option<&str>, state_dir: &Path) -> Result
         },
         house_every: Some(Duration::from_secs(args.house.housekeeping_seconds)),
         shells: args.shells as usize,
-        credentials: tenon_agent::CredentialSources::new(args.external_secrets_command.clone()),
+        credentials: tenon_task::CredentialSources::new(args.external_secrets_command.clone()),
         ..AgentOptions::default()
     };
     runtime()?.block_on(async {
@@ -233,7 +233,7 @@ async fn serve(
             image_map: args.image_map.as_deref(),
             backend: args.backend,
             kube: args.kube.clone(),
-            policy: tenon_agent::policy::Policy {
+            policy: tenon_task::policy::Policy {
                 total_memory: args.memory_mib.map(|mib| mib << 20),
                 ..create_policy(&args.policy, args.backend, "tenon agent")?
             },

@@ -2,6 +2,7 @@
 
 pub use tenon_agent::codes::*;
 pub use tenon_fault::codes::*;
+pub use tenon_kubernetes_backend::codes::*;
 
 pub const CONFIG_INVALID: &str = "config/invalid"; // A config file is invalid.
 pub const CONFIG_MISSING: &str = "config/missing"; // There is no `tenon.toml` to trust.

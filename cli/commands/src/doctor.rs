@@ -27,8 +27,8 @@ struct CheckResult {
     hint: String,
 }
 
-impl From<tenon_agent::doctor::Check> for CheckResult {
-    fn from(check: tenon_agent::doctor::Check) -> CheckResult {
+impl From<tenon_task::doctor::Check> for CheckResult {
+    fn from(check: tenon_task::doctor::Check) -> CheckResult {
         let (name, message) = (check.name.to_owned(), check.detail);
         CheckResult { name, ok: check.ok, message, hint: check.hint }
     }
@@ -44,14 +44,14 @@ pub fn doctor(args: &DoctorArgs, server: Option<&str>, state_dir: &Path) -> Resu
         docker_works &= check.ok || !check.required;
         findings.push(CheckResult::from(check));
     }
-    let containers = tenon_agent::backends::linux::check_containers(&data_dir, &args.resolve);
+    let containers = tenon_linux_backend::check_containers(&data_dir, &args.resolve);
     let runs_images = containers.iter().all(|check| check.ok || !check.required);
     findings.extend(containers.into_iter().map(CheckResult::from));
     let host = check_host(&data_dir);
     // One working backend is sufficient. However, a run does not fall back to another backend if
     // the user has selected a Docker daemon.
-    let falls_back = (runs_images || host.ok)
-        && tenon_agent::backends::docker::endpoint::selected_daemon().is_none();
+    let falls_back =
+        (runs_images || host.ok) && tenon_docker_backend::endpoint::selected_daemon().is_none();
     let works = state.ok && (docker_works || falls_back);
     findings.splice(0..0, [state, report_disk_usage(state_dir)]);
     findings.push(host);
@@ -85,15 +85,15 @@ pub fn doctor(args: &DoctorArgs, server: Option<&str>, state_dir: &Path) -> Resu
 }
 
 /// Checks whether steps can run in Docker containers on this machine.
-fn check_docker(data_dir: &Path, host: &str) -> Result<Vec<tenon_agent::doctor::Check>, Failure> {
+fn check_docker(data_dir: &Path, host: &str) -> Result<Vec<tenon_task::doctor::Check>, Failure> {
     Ok(runtime()?.block_on(tenon_agent::doctor::checks(data_dir, host)))
 }
 
 /// Checks whether steps can run on the Kubernetes cluster that `--backend cluster` would use.
 fn check_kubernetes(data_dir: &Path, kube: &KubeArgs) -> Result<Vec<CheckResult>, Failure> {
     let options = kube.options();
-    let checks = runtime()?.block_on(tenon_agent::backends::kubernetes::checks(data_dir, &options));
-    let finding = |check: tenon_agent::doctor::Check| {
+    let checks = runtime()?.block_on(tenon_kubernetes_backend::checks(data_dir, &options));
+    let finding = |check: tenon_task::doctor::Check| {
         const ONLY: &str = "only needed for --backend cluster";
         let hint = match (check.ok, check.hint.is_empty()) {
             (true, _) => check.hint,
@@ -107,7 +107,7 @@ fn check_kubernetes(data_dir: &Path, kube: &KubeArgs) -> Result<Vec<CheckResult>
 
 /// Checks whether steps can run directly on this machine, without Docker.
 fn check_host(data_dir: &Path) -> CheckResult {
-    let (ok, message, hint) = match tenon_agent::backends::linux::probe(data_dir) {
+    let (ok, message, hint) = match tenon_linux_backend::probe(data_dir) {
         Ok(()) => (true, "steps can run without Docker".to_owned(), ""),
         Err(error) => (false, error.to_string(), "only needed where there is no Docker"),
     };

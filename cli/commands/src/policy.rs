@@ -3,11 +3,11 @@
 
 use std::path::{Path, PathBuf};
 
-use tenon_agent::backends::docker::endpoint::{Endpoint, endpoint};
-use tenon_agent::policy::{Policy, is_capability};
+use tenon_docker_backend::endpoint::{Endpoint, endpoint};
 use tenon_engine::RunId;
 use tenon_engine::command::RunObject;
 use tenon_intake::local_directories;
+use tenon_task::policy::{Policy, is_capability};
 use tenon_tekton::pod::HostPermission;
 
 use crate::args::{BackendChoice, PolicyArgs};

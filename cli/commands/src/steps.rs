@@ -14,7 +14,7 @@ use crate::inspect::{format_table, print_output};
 /// Executes a native step, which is a part of Tenon. This process runs inside the container of the
 /// step.
 pub fn run_native_step(name: &str) -> Result<Exit, Failure> {
-    match tenon_agent::native::run(name) == ExitCode::SUCCESS {
+    match tenon_task::native::run(name) == ExitCode::SUCCESS {
         true => Ok(Exit::Success),
         // The native step has already printed its error.
         false => Err(Failure::silent(Exit::Internal)),

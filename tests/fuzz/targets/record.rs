@@ -2,7 +2,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use tenon_agent::record::{
+use tenon_task::record::{
     AttemptMasker, ContainerDetails, Mark, RecordEvent, RecordFile, follow, step_ended,
 };
 use tenon_entrypoint::frame::Reader;

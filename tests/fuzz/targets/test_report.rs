@@ -2,7 +2,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use tenon_agent::test_reports::{decode, parse};
+use tenon_task::test_reports::{decode, parse};
 
 fuzz_target!(|bytes: &[u8]| {
     if let Err(error) = parse(&decode(bytes)) {

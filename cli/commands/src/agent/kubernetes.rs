@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use sha2::{Digest, Sha256};
-use tenon_agent::backends::kubernetes::ServiceAccount;
+use tenon_kubernetes_backend::ServiceAccount;
 
 use crate::args::{AgentArgs, BackendChoice, KubeArgs};
 use crate::exit::{Exit, Failure};

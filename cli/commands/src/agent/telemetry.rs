@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use tenon_agent::AgentOptions;
-use tenon_agent::step_spans::{
+use tenon_reporter::otlp::{Client, Destination, ExportError, Rejection, Signal};
+use tenon_task::step_spans::{
     ExportOutcome, ExportTraceServiceRequest, SpanBackend, SpanForwarder,
 };
-use tenon_reporter::otlp::{Client, Destination, ExportError, Rejection, Signal};
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
@@ -40,7 +40,8 @@ impl SpanBackend for OtlpBackend {
 pub async fn start(args: &AgentArgs, options: &mut AgentOptions) -> Result<JoinSet<()>, Failure> {
     if let Some(url) = &args.otlp_endpoint {
         let backend = Arc::new(OtlpBackend(create_client(url)?));
-        options.span_forwarder = Some(SpanForwarder::new(backend, options.metrics.clone()));
+        options.span_forwarder =
+            Some(SpanForwarder::new(backend, options.metrics.step_spans.clone()));
     }
     let mut tasks = JoinSet::new();
     if let Some(address) = args.metrics_listen {

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use serde::{Deserialize, Serialize};
-use tenon_agent::backends::kubernetes::ClusterOptions;
+use tenon_kubernetes_backend::ClusterOptions;
 
 /// The Kubernetes cluster that executes runs with `--backend cluster`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Args, Serialize, Deserialize)]

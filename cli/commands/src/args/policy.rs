@@ -3,7 +3,7 @@
 
 use clap::Args;
 use serde::{Deserialize, Serialize};
-use tenon_agent::policy::DEFAULT_PIDS_LIMIT;
+use tenon_task::policy::DEFAULT_PIDS_LIMIT;
 
 /// The heading of these options in help texts.
 const HEADING: &str = "Permissions of tasks";

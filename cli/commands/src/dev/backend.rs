@@ -2,9 +2,9 @@
 
 use std::path::PathBuf;
 
-use tenon_agent::housekeeping::HousekeepingOptions;
-use tenon_agent::owner::Owner;
-use tenon_agent::policy::Policy;
+use tenon_task::housekeeping::HousekeepingOptions;
+use tenon_task::owner::Owner;
+use tenon_task::policy::Policy;
 
 use crate::args::{BackendChoice, DevUpArgs, KubeArgs};
 use crate::exit::Failure;

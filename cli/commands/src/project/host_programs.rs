@@ -38,8 +38,7 @@ fn has_docker() -> bool {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.is_ok_and(|runtime| {
         runtime.block_on(async {
-            let answer =
-                tokio::time::timeout(DOCKER_TIMEOUT, tenon_agent::backends::docker::connect());
+            let answer = tokio::time::timeout(DOCKER_TIMEOUT, tenon_docker_backend::connect());
             matches!(answer.await, Ok(Ok(_)))
         })
     })

@@ -6,7 +6,7 @@
 
 use std::path::PathBuf;
 
-use tenon_agent::backend::Backend;
+use tenon_task::backend::Backend;
 
 use crate::{codes, terminal};
 
@@ -26,7 +26,7 @@ pub async fn grant_access(backend: &dyn Backend, directories: Vec<PathBuf>) {
 pub async fn reclaim_ownership(backend: &dyn Backend) -> bool {
     let Err(error) = backend.take_back().await else { return true };
     terminal::note(&match error.code {
-        codes::CLUSTER_FILES | tenon_agent::codes::CLUSTER_IGNORED_FILES => error.message,
+        codes::CLUSTER_FILES | codes::CLUSTER_IGNORED_FILES => error.message,
         _ => format!(
             "some files from steps still belong to another user: {}; change the owner with `sudo chown -R $(id -u):$(id -g) DIR`",
             error.message

@@ -5,13 +5,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use tenon_agent::backend::Backend;
-use tenon_agent::backends::kubernetes::check_directory_sizes;
 use tenon_blobs::{
     Ignore, LocalStore, Options, Progress, SaveResult, SnapshotIndex, restore, save,
 };
 use tenon_engine::{RunId, Submission};
+use tenon_kubernetes_backend::check_directory_sizes;
 use tenon_reporter::pretty::format_size;
+use tenon_task::backend::Backend;
 
 use super::heartbeat::Heartbeat;
 use super::ownership::grant_access;

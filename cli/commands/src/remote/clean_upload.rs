@@ -60,7 +60,7 @@ impl CleanUpload {
     ) -> Result<CleanUpload, Failure> {
         copy(source, ignore, is_cancelled).map_err(|error| {
             let message = format!("cannot create a clean copy of workspace {workspace}: {error}");
-            Failure::new(Exit::Environment, message).code(tenon_agent::codes::WORKSPACE_CLEAN_COPY)
+            Failure::new(Exit::Environment, message).code(tenon_task::codes::WORKSPACE_CLEAN_COPY)
         })
     }
 }

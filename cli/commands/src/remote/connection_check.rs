@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tenon_agent::doctor::Check;
 use tenon_client::Error;
 use tenon_client::connect::urls;
 use tenon_client::proxy::{Proxy, ProxySettings};
+use tenon_task::doctor::Check;
 
 use super::{access, runtime};
 use crate::exit::Failure;

@@ -4,14 +4,14 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use tenon_agent::ImageMap;
-use tenon_agent::backend::{Backend, BackendOptions};
 use tenon_agent::detect::{self, detect};
-use tenon_agent::error::BackendError;
-use tenon_agent::housekeeping::HousekeepingOptions;
-use tenon_agent::owner::Owner;
-use tenon_agent::policy::Policy;
-use tenon_agent::shell::OnFailure;
+use tenon_task::ImageMap;
+use tenon_task::backend::{Backend, BackendOptions};
+use tenon_task::error::BackendError;
+use tenon_task::housekeeping::HousekeepingOptions;
+use tenon_task::owner::Owner;
+use tenon_task::policy::Policy;
+use tenon_task::shell::OnFailure;
 use tenon_tekton::pod::HostPermission;
 
 use crate::args::{BackendChoice, KubeArgs};

@@ -4,19 +4,19 @@
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 
-use tenon_agent::backend::Backend;
-use tenon_agent::backends::linux::IMAGES_IGNORED_NOTE;
-use tenon_agent::housekeeping::HousekeepingOptions;
-use tenon_agent::owner::Owner;
-use tenon_agent::shell::OnFailure;
 use tenon_agent::{Agent, AgentOptions, detect};
 use tenon_engine::command::{CancelMode, RunObject};
 use tenon_engine::{RunId, Submission};
 use tenon_history::TaskCounts;
 use tenon_intake::PreparedRun;
+use tenon_linux_backend::IMAGES_IGNORED_NOTE;
 use tenon_local::{AgentLink, FinishedRun, LocalCoordinator, LocalOptions, RunHandle};
 use tenon_replica::history::objects_to_yaml;
 use tenon_reporter::follow::FollowResult;
+use tenon_task::backend::Backend;
+use tenon_task::housekeeping::HousekeepingOptions;
+use tenon_task::owner::Owner;
+use tenon_task::shell::OnFailure;
 use tenon_tekton::pod::HostPermission;
 use tokio::sync::{broadcast, mpsc};
 use tokio::task::JoinSet;

@@ -7,13 +7,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use tenon_agent::backend::Backend;
-use tenon_agent::backends::linux;
-use tenon_agent::image_check::{ImageUnavailable, check_image};
-use tenon_agent::policy::Policy;
 use tenon_engine::{RunObject, Submission};
 use tenon_intake::PreparedRun;
 use tenon_reporter::pretty::format_size;
+use tenon_task::backend::Backend;
+use tenon_task::image_check::{ImageUnavailable, check_image};
+use tenon_task::policy::Policy;
 use tenon_tekton::pod::{NATIVE_IMAGE, image_is_allowed};
 use tenon_tekton::secrets;
 use tenon_tekton::v1::{PipelineSpec, TaskSpec};
@@ -105,7 +104,7 @@ pub async fn needs_host(
     let Err(unavailable) = fetch_all(&*backend, images, &config.policy).await else {
         return Ok(false);
     };
-    if let Err(error) = linux::probe(&config.data_dir) {
+    if let Err(error) = tenon_linux_backend::probe(&config.data_dir) {
         let message =
             format!("{unavailable}; steps cannot use the programs of this machine either: {error}");
         return Err(Failure::new(Exit::Environment, message)

@@ -3,9 +3,9 @@
 //! This check only uses the values in the pipeline's files. The agent checks each task again when
 //! all values are known.
 
-use tenon_agent::policy::{Policy, REJECTION_REASON};
 use tenon_engine::resolved::Reference;
 use tenon_engine::{RunObject, Submission};
+use tenon_task::policy::{Policy, REJECTION_REASON};
 use tenon_tekton::pod::{Pod, merge_template};
 use tenon_tekton::taskrun::merge_pod_templates;
 use tenon_tekton::v1::{Param, PipelineRunSpec, PipelineTask};

@@ -5,13 +5,13 @@ use std::fmt::Display;
 use std::fs;
 use std::path::Path;
 
-use tenon_agent::backends::kubernetes::find_kept_run;
-use tenon_agent::housekeeping::HousekeepingOptions;
-use tenon_agent::owner::Owner;
-use tenon_agent::policy::Policy;
 use tenon_engine::RunId;
 use tenon_history::Store;
+use tenon_kubernetes_backend::find_kept_run;
 use tenon_proto::agent::v1::AttemptId;
+use tenon_task::housekeeping::HousekeepingOptions;
+use tenon_task::owner::Owner;
+use tenon_task::policy::Policy;
 
 use super::rerun::StoredRequest;
 use crate::args::BackendChoice;

@@ -6,15 +6,15 @@ use std::path::{Path, PathBuf};
 
 use clap::Parser;
 use serde::{Deserialize, Serialize};
-use tenon_agent::housekeeping::HousekeepingOptions;
-use tenon_agent::owner::Owner;
-use tenon_agent::policy::Policy;
 use tenon_common::rerun::StoredRunInput;
 use tenon_engine::RunId;
 use tenon_engine::rerun::RerunError;
 use tenon_engine::task_cache::recipe::MODE;
 use tenon_history::{RunFile, RunStatus, Store, Summary};
 use tenon_intake::{self as intake, PreparedRun, copy_directories, rebind};
+use tenon_task::housekeeping::HousekeepingOptions;
+use tenon_task::owner::Owner;
+use tenon_task::policy::Policy;
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::k8s::Secret;
 use tenon_tekton::object::Object;

@@ -3,10 +3,10 @@
 
 use std::path::Path;
 
-use tenon_agent::pod::breakpoints::HeldStep;
-use tenon_agent::shell::ShellRequest;
 use tenon_history::{RunStatus, Store, Summary};
 use tenon_proto::agent::v1::{AttemptId, TaskInvocation};
+use tenon_task::pod::breakpoints::HeldStep;
+use tenon_task::shell::ShellRequest;
 
 use super::{in_progress_failure, open_on_backend, terminal};
 use crate::args::ShellArgs;

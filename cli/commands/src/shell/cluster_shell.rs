@@ -2,9 +2,6 @@
 
 use std::future::pending;
 
-use tenon_agent::backend::Sink as _;
-use tenon_agent::error::BackendError;
-use tenon_agent::shell::{Streams, TerminalOutput};
 use tenon_client::{Client, Error, Shell};
 use tenon_common::ended_run::objects_from_yaml;
 use tenon_proto::agent::v1::shell_output::What;
@@ -12,6 +9,9 @@ use tenon_proto::agent::v1::{
     AttemptId, ShellInput, ShellRequest, ShellTerminal, shell_input::What as Typed,
 };
 use tenon_proto::control::v1::GetRunObjectsRequest;
+use tenon_task::backend::Sink as _;
+use tenon_task::error::BackendError;
+use tenon_task::shell::{Streams, TerminalOutput};
 use tenon_tekton::Object;
 
 use super::select_step::{SelectedStep, select_step, shell_command};

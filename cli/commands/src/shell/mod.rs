@@ -14,13 +14,13 @@ use std::sync::Mutex;
 
 use futures_util::future::BoxFuture;
 use select_step::select_step;
-use tenon_agent::backend::Sink;
-use tenon_agent::error::BackendError;
-use tenon_agent::record::PendingMark;
-use tenon_agent::shell::ShellRequest;
 use tenon_common::ended_run::EndedRun;
 use tenon_history::{RunFile, RunStatus, Store, Summary};
 use tenon_proto::agent::v1::{TaskInvocation, report};
+use tenon_task::backend::Sink;
+use tenon_task::error::BackendError;
+use tenon_task::record::PendingMark;
+use tenon_task::shell::ShellRequest;
 pub use terminal::RawMode;
 
 use crate::args::ShellArgs;

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use tenon_agent::shell::{FailedStep, OnFailure, ShellRequest, StepShells};
+use tenon_task::shell::{FailedStep, OnFailure, ShellRequest, StepShells};
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 

@@ -2,9 +2,9 @@
 
 use std::fmt;
 
-use tenon_agent::shell::ShellRequest;
 use tenon_common::ended_run::{status_of, task_runs};
 use tenon_proto::control::v1::Run;
+use tenon_task::shell::ShellRequest;
 use tenon_tekton::Object;
 use tenon_tekton::v1::{StepState, TaskRun, TaskRunStatus};
 

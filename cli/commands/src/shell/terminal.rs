@@ -7,8 +7,8 @@ use std::thread;
 
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::termios::{OptionalActions, Termios, tcgetattr, tcsetattr};
-use tenon_agent::error::BackendError;
-use tenon_agent::shell::{ShellRequest, Streams, TerminalInput, TerminalOutput, TerminalSize};
+use tenon_task::error::BackendError;
+use tenon_task::shell::{ShellRequest, Streams, TerminalInput, TerminalOutput, TerminalSize};
 use tokio::signal::unix::SignalKind;
 use tokio::sync::mpsc;
 

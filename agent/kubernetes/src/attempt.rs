@@ -1,0 +1,486 @@
+//! Follows an attempt that Tekton executes in the cluster, and reports its progress as if it ran on
+//! this machine.
+//!
+//! The output of the containers is written to record files, and read from there, as with every
+//! other backend. Therefore Secrets are masked, the lines are in the order of the steps, and each
+//! line is reported exactly once, even if the agent is restarted.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::{BoxFuture, FutureExt as _};
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use tenon_entrypoint::frame::Frame;
+use tenon_proto::agent::v1::ended::Outcome;
+use tenon_proto::agent::v1::observed::Fact;
+use tenon_proto::agent::v1::{
+    Infra, Ran, Refused, SidecarStarted, StepStarted, Stopped, TaskInvocation, report::What,
+};
+use tenon_task::backend::Sink;
+use tenon_task::cancel::Cancel;
+use tenon_task::failure::Failure;
+use tenon_task::pod::{Materials, PodDir, check_container_names};
+use tenon_task::record::{
+    self, ContainerDetails, Mark, RecordEvent, RecordFile, RecordFollower, mark,
+};
+use tenon_tekton::pod::Pod;
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use super::api::{Api, Resource};
+use super::log::{ContainerLog, LogCompleteness};
+use super::observer::report_facts;
+use super::pod_problems::AttemptPod;
+use super::record_writer::RecordWriter;
+use super::run::RunView;
+use super::state::{
+    AttemptEnd, AttemptSelector, AttemptState, ContainerResult, ContainerState, find_state,
+    merge_states,
+};
+use crate::codes;
+
+/// The capacity of the channel that carries events from the output reader thread to the reporting
+/// task.
+const EVENT_QUEUE_CAPACITY: usize = 64;
+/// How long the agent waits before cancelling a TaskRun itself. Tekton usually stops the TaskRun on
+/// its own at about the same time, which makes cancelling unnecessary.
+const CANCEL_DELAY: Duration = Duration::from_secs(10);
+/// The maximum time for which the agent waits for the end of a cancelled run or TaskRun.
+pub(super) const CANCEL_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The state that a restarted agent needs to resume reporting an attempt's progress. It contains
+/// Secrets, so it is kept only in memory.
+#[derive(Serialize, Deserialize)]
+pub(super) struct FollowPlan {
+    pub wanted: AttemptSelector,
+    records: Vec<PathBuf>,
+    secrets: Vec<Vec<u8>>,
+    /// The values of the cluster's Secrets. The coordinators cannot mask them in results.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    cluster_secrets: Vec<Vec<u8>>,
+}
+
+impl FollowPlan {
+    /// Returns whether the attempt's run has an observer, which then takes care of the whole run.
+    pub fn has_observer(&self) -> bool {
+        self.wanted.task_run.is_some()
+    }
+
+    /// Prepares to report the progress of a new attempt, and creates the record files of its
+    /// containers.
+    pub fn new(
+        task: &TaskInvocation,
+        wanted: AttemptSelector,
+        cluster_secrets: Vec<Vec<u8>>,
+        dir: &PodDir,
+    ) -> Result<FollowPlan, Failure> {
+        let materials = Materials::decode(task)?.secrets;
+        let of_secrets = materials.into_values().flat_map(|secret| secret.values.into_values());
+        let masks = task.mask.iter().map(|text| text.clone().into_bytes());
+        let secrets: Vec<Vec<u8>> = of_secrets.chain(masks).collect();
+        let has_secrets = !secrets.is_empty() || !cluster_secrets.is_empty();
+        let records = wanted.containers().map(|name| dir.make_record(&name, has_secrets));
+        let records = records.collect::<Result<_, _>>()?;
+        Ok(FollowPlan { wanted, records, secrets, cluster_secrets })
+    }
+}
+
+impl AttemptSelector {
+    pub fn of(task: &TaskInvocation) -> Result<AttemptSelector, Failure> {
+        let refuse = |message: &str| Failure::Refused {
+            reason: "PodCreationFailed".to_owned(),
+            message: message.to_owned(),
+        };
+        let delegated = task.delegated.as_ref().ok_or_else(|| {
+            refuse(
+                "this agent uses a Kubernetes cluster and only accepts whole runs, but this \
+                    task was sent separately",
+            )
+        })?;
+        let pod = Pod::from_json(&task.pod_json)
+            .map_err(|_| refuse("the Pod specification of the TaskRun is invalid"))?;
+        check_container_names(&pod)?;
+        Ok(AttemptSelector {
+            task_run: Some(delegated.task_run.clone()).filter(|name| !name.is_empty()),
+            task: Some(delegated.pipeline_task.clone()).filter(|task| !task.is_empty()),
+            row: delegated.matrix_index,
+            attempt: task.attempt.as_ref().map_or(1, |attempt| attempt.attempt),
+            steps: pod.steps.into_iter().map(|step| step.name).collect(),
+            sidecars: pod.sidecars.into_iter().map(|sidecar| sidecar.name).collect(),
+        })
+    }
+
+    /// Returns the names that the containers have in Kubernetes: first the steps, then the
+    /// sidecars.
+    fn containers(&self) -> impl Iterator<Item = String> {
+        let steps = self.steps.iter().map(|name| format!("step-{name}"));
+        steps.chain(self.sidecars.iter().map(|name| format!("sidecar-{name}")))
+    }
+
+    fn name(&self, index: usize) -> &str {
+        self.steps.iter().chain(&self.sidecars).nth(index).map_or("", String::as_str)
+    }
+
+    fn is_sidecar(&self, index: usize) -> bool {
+        index >= self.steps.len()
+    }
+}
+
+/// Waits until Tekton has created the Pod of an attempt, and returns its name. Returns `None` if the
+/// attempt has ended without one.
+pub(super) async fn wait_for_pod(
+    api: &Api,
+    mut view: RunView,
+    wanted: &AttemptSelector,
+    cancel: &Cancel,
+) -> Result<Option<String>, Failure> {
+    let mut stopped = std::pin::pin!(async {
+        cancel.stop.cancelled().await;
+        tokio::time::sleep(CANCEL_DELAY).await;
+    });
+    let task_run = loop {
+        let state = find_state(wanted, &view.place, &view.runs.borrow(), &view.task_runs.borrow());
+        if state.pod.is_some() || state.end.is_some() {
+            return Ok(state.pod);
+        }
+        tokio::select! {
+            biased;
+            () = cancel.unwanted.cancelled() => return Err(Failure::Stopped),
+            () = cancel.leaving.cancelled() => return Err(Failure::Stopped),
+            () = cancel.kill.cancelled() => break state.task_run,
+            () = &mut stopped => break state.task_run,
+            () = view.changed() => {}
+        }
+    };
+    if let Some(name) = task_run {
+        let path = Resource::TaskRuns.object_path(&view.place.namespace, &name);
+        let _ = tokio::time::timeout(CANCEL_DELAY, request_cancellation(api, &path)).await;
+    }
+    Err(Failure::Stopped)
+}
+
+/// Cancels the TaskRun at `path`. An error is ignored, because the TaskRun may have ended already.
+async fn request_cancellation(api: &Api, path: &str) {
+    let change = json!({ "spec": { "status": "TaskRunCancelled" } });
+    if let Err(error) = api.patch(path, &change).await {
+        tracing::debug!(%path, %error, "cannot cancel the TaskRun");
+    }
+}
+
+/// An attempt in the Kubernetes cluster whose progress the agent reports.
+pub(super) struct FollowedAttempt<'a> {
+    api: Arc<Api>,
+    run: RunView,
+    wanted: &'a AttemptSelector,
+    sink: &'a dyn Sink,
+    cancel: &'a Cancel,
+    state: AttemptState,
+    /// For each container, the writer of its record file. `None` while a background task uses the
+    /// writer to copy the log.
+    record_writers: Vec<Option<RecordWriter>>,
+    results: Vec<watch::Sender<Option<ContainerResult>>>,
+    logs: FuturesUnordered<BoxFuture<'a, (usize, std::io::Result<LogCompleteness>)>>,
+    follower: RecordFollower,
+    masker: record::AttemptMasker,
+    cluster_secrets: &'a [Vec<u8>],
+    followed: mpsc::Receiver<RecordEvent>,
+    /// For each container, whether the agent has reported its start.
+    start_reported: Vec<bool>,
+    /// For each container, whether the agent has reported its end.
+    end_reported: Vec<bool>,
+    stop: StopProgress,
+    /// The background task that cancels the TaskRun. Empty if the TaskRun was not cancelled.
+    cancel_request: JoinSet<()>,
+}
+
+/// The progress of stopping an attempt in the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum StopProgress {
+    NotRequested,
+    /// The attempt must stop. The agent cancels the TaskRun at this deadline, unless Tekton has
+    /// stopped it by then.
+    Due(Instant),
+    /// The agent has cancelled the TaskRun, and waits until this deadline for it to finish.
+    Cancelled(Instant),
+}
+
+impl<'a> FollowedAttempt<'a> {
+    /// Starts reporting the progress of an attempt. `marks` records how much of each container's
+    /// output was reported before the agent restarted.
+    pub fn new(
+        api: Arc<Api>,
+        run: RunView,
+        plan: &'a FollowPlan,
+        marks: &BTreeMap<u32, Mark>,
+        sink: &'a dyn Sink,
+        cancel: &'a Cancel,
+    ) -> Result<FollowedAttempt<'a>, Failure> {
+        let wanted = &plan.wanted;
+        let mut state = AttemptState { steps: wanted.steps.len(), ..AttemptState::default() };
+        let (mut record_writers, mut records, mut start_reported) =
+            (Vec::new(), Vec::new(), Vec::new());
+        for (index, path) in plan.records.iter().enumerate() {
+            let one = RecordWriter::open(path)?;
+            let started_ms = one.position.has_start.then_some(0);
+            start_reported.push(one.position.has_start);
+            state.containers.push(ContainerState { started_ms, ..ContainerState::default() });
+            record_writers.push(Some(one).filter(|one| !one.position.has_end));
+            let from = mark::of(marks, index);
+            records.push(RecordFile {
+                path: path.clone(),
+                sidecar: wanted.is_sidecar(index),
+                from,
+            });
+        }
+        let masker = record::AttemptMasker::new(&plan.secrets);
+        masker.add(plan.cluster_secrets.iter().cloned());
+        sink.mask_notes(&masker);
+        let (out, followed) = mpsc::channel(EVENT_QUEUE_CAPACITY);
+        let follower = record::follow(&records, masker.clone(), out)?;
+        Ok(FollowedAttempt {
+            api,
+            run,
+            wanted,
+            sink,
+            cancel,
+            results: record_writers.iter().map(|_| watch::Sender::new(None)).collect(),
+            logs: FuturesUnordered::new(),
+            follower,
+            masker,
+            cluster_secrets: &plan.cluster_secrets,
+            followed,
+            start_reported,
+            end_reported: records.iter().map(|record| record.from.end_reported).collect(),
+            record_writers,
+            state,
+            stop: StopProgress::NotRequested,
+            cancel_request: JoinSet::new(),
+        })
+    }
+
+    /// Reports the progress of the attempt until it has ended, and returns its outcome.
+    pub async fn run(mut self) -> Result<Outcome, Failure> {
+        self.update_state()?;
+        let mut has_reported_verdict = false;
+        let end = loop {
+            // The verdict comes first, because it says why the remaining steps were interrupted.
+            if !has_reported_verdict && let Some(mut verdict) = self.state.verdict.clone() {
+                if !verdict.succeeded {
+                    let pod = AttemptPod { api: &self.api, view: &self.run, wanted: self.wanted };
+                    pod.add_problem(&mut verdict.message).await;
+                }
+                report_facts(self.sink, vec![Fact::Verdict(verdict)], self.cluster_secrets).await;
+                has_reported_verdict = true;
+            }
+            if let Some(end) = self.state.end.clone()
+                && self.end_reported.iter().all(|&is_reported| is_reported)
+            {
+                break end;
+            }
+            let due = match self.stop {
+                StopProgress::NotRequested => None,
+                StopProgress::Due(at) | StopProgress::Cancelled(at) => Some(at),
+            };
+            let (cancel, is_cancelled) =
+                (self.cancel, matches!(self.stop, StopProgress::Cancelled(_)));
+            let has_more = self.end_reported.iter().any(|&is_reported| !is_reported);
+            tokio::select! {
+                biased;
+                () = cancel.unwanted.cancelled() => return Err(Failure::Stopped),
+                () = cancel.leaving.cancelled() => return Err(Failure::Stopped),
+                () = cancel.kill.cancelled(), if !is_cancelled => self.cancel_task_run(),
+                () = cancel.stop.cancelled(), if self.stop == StopProgress::NotRequested => {
+                    self.stop = StopProgress::Due(Instant::now() + CANCEL_DELAY);
+                }
+                () = until(due), if due.is_some() => match is_cancelled {
+                    true => return Err(Failure::Stopped),
+                    false => self.cancel_task_run(),
+                },
+                followed = self.followed.recv(), if has_more => match followed {
+                    Some(followed) => self.report_event(followed).await?,
+                    None => return Err(std::io::Error::other("cannot read a record file").into()),
+                },
+                Some((index, came)) = self.logs.next() => {
+                    if let LogCompleteness::Incomplete { why } = came? {
+                        let name = self.wanted.name(index);
+                        let note = format!("warning: some output of {name} may be lost: {why}");
+                        self.sink.note(&note).await;
+                    }
+                }
+                () = self.run.changed(), if self.state.end.is_none() => self.update_state()?,
+            }
+        };
+        let mut outcome = outcome(end, self.cancel).await;
+        if let Outcome::Refused(refused) = &mut outcome {
+            refused.message = self.masker.current().mask(&refused.message);
+        }
+        Ok(outcome)
+    }
+
+    /// Reacts to a change of the run in the cluster: starts to read logs, and reports progress.
+    fn update_state(&mut self) -> Result<(), Failure> {
+        let wanted = self.wanted;
+        let mut now = {
+            let (runs, task_runs) = (self.run.runs.borrow(), self.run.task_runs.borrow());
+            find_state(wanted, &self.run.place, &runs, &task_runs)
+        };
+        now.steps = wanted.steps.len();
+        let mut now = merge_states(&self.state, now);
+        // The TaskRun can be deleted while its last output is read.
+        if self.state.verdict.is_some() {
+            (now.verdict, now.end) = (self.state.verdict.clone(), self.state.end.clone());
+        }
+        if now.waits_for != self.state.waits_for && !now.waits_for.is_empty() {
+            self.sink.progress(&now.waits_for, 0, 0);
+        }
+        // Sidecars start before the first step and end after the last one. Their timestamps have a
+        // resolution of one second, so they can be equal to those of the steps.
+        let steps = wanted.steps.len();
+        let sidecars = now.containers.iter().enumerate().skip(steps);
+        let is_early = now.pod.is_some()
+            && sidecars
+                .filter(|(_, sidecar)| sidecar.started_ms.is_some())
+                .any(|(index, _)| !self.start_reported[index] && !self.end_reported[index]);
+        let are_over = now.containers.iter().take(steps).all(|step| step.result.is_some());
+        let is_late =
+            are_over && self.end_reported[..steps].iter().any(|&is_reported| !is_reported);
+        for (index, container) in now.containers.iter().enumerate() {
+            if is_early && index < steps {
+                continue;
+            }
+            if let (Some(started_ms), Some(pod)) = (container.started_ms, &now.pod) {
+                self.read_log(index, started_ms, pod);
+            }
+            if let Some(result) = &container.result {
+                if is_late && index >= steps {
+                    continue;
+                }
+                self.results[index].send_if_modified(|known| {
+                    known.is_none() && known.insert(result.clone()) == result
+                });
+                // The container never started, so it has no log.
+                if let Some(mut record) = self.record_writers[index].take() {
+                    let (time_ms, ended) = (result.time_ms, result.ended.clone());
+                    record.add(&Frame::Ended { time_ms, ended })?;
+                }
+            } else if now.end.is_some() {
+                // The attempt has ended, so there will be no more information about this container.
+                self.follower.mark_dead(index);
+            }
+        }
+        self.state = now;
+        Ok(())
+    }
+
+    fn read_log(&mut self, index: usize, started_ms: i64, pod: &str) {
+        let Some(record) = self.record_writers[index].take() else { return };
+        let log = ContainerLog {
+            api: Arc::clone(&self.api),
+            namespace: self.run.place.namespace.clone(),
+            pod: pod.to_owned(),
+            container: self.wanted.containers().nth(index).unwrap_or_default(),
+            record,
+            result: self.results[index].subscribe(),
+        };
+        self.logs.push(async move { (index, log.follow(started_ms).await) }.boxed());
+    }
+
+    /// Reports an event that was read from the record file of a container.
+    async fn report_event(&mut self, followed: RecordEvent) -> Result<(), Failure> {
+        let wanted = self.wanted;
+        // The reports of other containers may have waited for this one.
+        let is_turn = match &followed {
+            RecordEvent::Started { index, .. } => wanted.is_sidecar(*index),
+            RecordEvent::Ended { .. } => true,
+            _ => false,
+        };
+        let (time_ms, mut what, marked) = match followed {
+            RecordEvent::Started { index, time_ms, marked } => {
+                self.start_reported[index] = true;
+                let name = wanted.name(index).to_owned();
+                let what = match wanted.is_sidecar(index) {
+                    true => What::SidecarStarted(SidecarStarted { sidecar: name }),
+                    false => What::StepStarted(StepStarted { step: name }),
+                };
+                (time_ms, what, marked)
+            }
+            RecordEvent::Output { index, time_ms, lines, chunk, marked } => {
+                let what =
+                    record::output(wanted.name(index), wanted.is_sidecar(index), lines, chunk);
+                (time_ms, what, marked)
+            }
+            RecordEvent::Ended { index, time_ms, ended, marked } => {
+                self.end_reported[index] = true;
+                let result = self.results[index].borrow().clone().unwrap_or_default();
+                let details = ContainerDetails {
+                    image_id: result.image_id,
+                    container_id: result.container_id,
+                    oom_killed: result.oom_killed,
+                    stopping: false,
+                };
+                let what = match wanted.is_sidecar(index) {
+                    true => {
+                        let stopped = self.end_reported[..wanted.steps.len()]
+                            .iter()
+                            .all(|&is_reported| is_reported);
+                        record::sidecar_ended(wanted.name(index), &ended, stopped, details)
+                    }
+                    false => record::step_ended(wanted.name(index), ended, details),
+                };
+                (time_ms, what, marked)
+            }
+            RecordEvent::Stalled { .. } => return Err(Failure::disk_full()),
+            RecordEvent::Died { index, .. } => {
+                self.end_reported[index] = true;
+                return self.update_state();
+            }
+        };
+        if let What::StepEnded(step) = &mut what {
+            self.masker.mask_results(step);
+        }
+        self.sink.report(time_ms, what, Some(marked)).await;
+        if is_turn { self.update_state() } else { Ok(()) }
+    }
+
+    fn cancel_task_run(&mut self) {
+        let Some(name) = &self.state.task_run else {
+            // There is no TaskRun that could be cancelled.
+            self.stop = StopProgress::Cancelled(Instant::now());
+            return;
+        };
+        self.stop = StopProgress::Cancelled(Instant::now() + CANCEL_TIMEOUT);
+        let path = Resource::TaskRuns.object_path(&self.run.place.namespace, name);
+        let api = Arc::clone(&self.api);
+        self.cancel_request.spawn(async move { request_cancellation(&api, &path).await });
+    }
+}
+
+async fn outcome(end: AttemptEnd, cancel: &Cancel) -> Outcome {
+    match end {
+        AttemptEnd::Ran => Outcome::Ran(Ran {}),
+        AttemptEnd::Refused { reason, message } => Outcome::Refused(Refused { reason, message }),
+        AttemptEnd::Removed { message } => {
+            Outcome::Infra(Infra { reason: codes::INFRA_RUN_REMOVED.to_owned(), message })
+        }
+        // Usually the engine has requested the end of this attempt too, and its message will arrive
+        // soon.
+        AttemptEnd::Cut { reason, message } => {
+            match tokio::time::timeout(CANCEL_DELAY, cancel.stop.cancelled()).await {
+                Ok(()) => Outcome::Stopped(Stopped {}),
+                Err(_) => Outcome::Refused(Refused { reason, message }),
+            }
+        }
+    }
+}
+
+async fn until(time: Option<Instant>) {
+    match time {
+        Some(time) => tokio::time::sleep_until(time).await,
+        None => std::future::pending().await,
+    }
+}
