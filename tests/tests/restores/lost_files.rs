@@ -138,11 +138,13 @@ fn a_run_survives_that_the_object_store_has_lost_its_claim() {
     let mut fleet = start_with_claim(tenon, &["--blobs", &url], "task-end");
     fs::remove_dir_all(store.join("packs")).unwrap();
 
-    assert_ne!(fleet.ask(&["artifacts", "download", "one"]).code, 0);
-    wait_until("the mark", || fleet.json(&["artifacts", "list"])[0]["lost"] == true);
+    // The task is the first to notice the loss.
     replace_agent(&mut fleet, "a2");
     assert_starts_empty(&fleet, "two", "infra/workspace-restore");
     assert_eq!(claim_state(&fleet), "saved");
+
+    assert_ne!(fleet.ask(&["artifacts", "download", "one"]).code, 0);
+    wait_until("the mark", || fleet.json(&["artifacts", "list", "one"])[0]["lost"] == true);
 }
 
 #[test]
