@@ -80,7 +80,8 @@ pub struct Claim {
     /// The home to which the claim returns unless the current one gets the files.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) previous: Option<PreviousHome>,
-    /// The highest value of `moves` that the claim had before it returned to a previous home.
+    /// The highest value of `moves` that a directory can have from a reverted move, or from the time
+    /// that the restore of a backup has discarded.
     #[serde(skip_serializing_if = "Option::is_none")]
     reverted: Option<u64>,
     /// Set if each task works on its own copy. `files` then only changes when the run ends.
@@ -159,6 +160,11 @@ impl Claim {
     /// Returns the value of `moves` after the next move. No directory has had it before.
     pub(crate) fn next_move(&self) -> u64 {
         self.moves.max(self.reverted.unwrap_or_default()) + 1
+    }
+
+    /// Makes all later moves get a value of `moves` above `highest`.
+    pub(crate) fn skip_moves(&mut self, highest: u64) {
+        self.reverted = self.reverted.max(Some(highest));
     }
 
     /// Moves the PersistentVolumeClaim to another agent, which stores it in the directory `owner`.

@@ -141,6 +141,15 @@ impl Engine {
         Some(warning)
     }
 
+    /// Keeps the shared claims of a restored cluster from moving into directories that agents have
+    /// created after the backup. No such directory may have had more than `highest` moves.
+    pub fn skip_claim_moves(&mut self, highest: u64) {
+        for key in self.find_claims(|claim| claim.place.is_some()) {
+            self.shared
+                .change(&key, |claim| claim.place.get_or_insert_default().skip_moves(highest));
+        }
+    }
+
     /// Returns the keys of the shared claims that match a condition.
     fn find_claims(&self, matches: impl Fn(&SharedClaim) -> bool) -> Vec<String> {
         let found = self.shared_claims().filter(|(_, claim)| matches(claim));

@@ -24,6 +24,8 @@ const NUMBERS_PER_MILLISECOND: u64 = 1000;
 const MAX_NUMBER: u64 = 1 << 53;
 /// A `resourceVersion` is this multiple of a log index, and must also stay below [`MAX_NUMBER`].
 const VERSIONS_PER_INDEX: u64 = 1024;
+/// The moves of a claim continue at this fraction of a number, because their count has only 40 bits.
+const NUMBERS_PER_CLAIM_MOVE: u64 = 1 << 14;
 /// The `reason` of the first `leader-change` event of a restored cluster.
 const RESTORED_REASON: &str = "ClusterRestored";
 
@@ -53,6 +55,7 @@ impl Replica {
         meta.applied = (first / VERSIONS_PER_INDEX).max(meta.applied + 1);
         meta.changed = meta.applied;
         meta.artifacts.last_id = first;
+        self.engine.skip_claim_moves(first / NUMBERS_PER_CLAIM_MOVE);
         // Backups do not contain the files of cached directories.
         self.change_directory_caches(|table| {
             table.remove_records(|_| true);
