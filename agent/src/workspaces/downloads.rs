@@ -14,9 +14,9 @@ use tenon_task::directories::make_dir;
 
 /// The size in bytes above which no chunks are added.
 const MAX_BYTES: u64 = 10 << 30;
-/// The time after which a chunk that no restore has used is deleted.
+/// How long a downloaded chunk is kept after a restore has last used it.
 const RETENTION: Duration = Duration::from_hours(24);
-/// The retention while the cache is full.
+/// How long an unused chunk is kept while the cache is full.
 const RETENTION_IF_FULL: Duration = Duration::from_mins(10);
 
 pub(super) struct Downloads {

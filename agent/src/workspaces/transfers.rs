@@ -121,7 +121,8 @@ impl ClaimStore {
     }
 }
 
-/// Returns the snapshot from which a directory is restored. Its ID was checked before the restore.
+/// Returns the snapshot with which a claim starts, or `None` if it starts without one. An invalid ID
+/// also gives `None`, but the restore has already refused such a claim.
 fn start_of(claim: &ClaimUse) -> Option<SnapshotId> {
     let Some(From::Snapshot(id)) = &claim.from else { return None };
     id.parse().ok()

@@ -12,12 +12,13 @@ use tokio::time::Instant;
 use super::Handle;
 
 impl Handle {
-    /// See [`tenon_service::ClusterState::stored_object`].
+    /// Returns a stored object, or `None` if it does not exist. The result includes the values of
+    /// Secrets, which must not be shown to users. Blocks the thread.
     pub fn stored_object(&self, key: &ObjectKey) -> Result<Option<StoredObject>> {
         self.state()?.stored_object(key)
     }
 
-    /// See [`tenon_service::ClusterState::visit_stored_objects`].
+    /// Calls `visit` for each stored object of a kind, in one namespace or in all. Blocks the thread.
     pub fn visit_stored_objects(
         &self,
         kind: &str,
@@ -27,7 +28,7 @@ impl Handle {
         self.state()?.visit_stored_objects(kind, namespace, visit)
     }
 
-    /// Calls the method `change_object` of [`Cluster`].
+    /// Creates, replaces or deletes an object, and waits until a majority has stored the change.
     pub async fn change_object(
         &self,
         change: ObjectChange,

@@ -29,7 +29,7 @@ impl Handle {
         self.request(command.into(), to_wall_clock(deadline)).await?.into_result().map(drop)
     }
 
-    /// Calls the method `read_barrier` of [`Cluster`].
+    /// Waits until reads on this coordinator include every write that was acknowledged before the call.
     pub async fn read_barrier(&self, deadline: Instant) -> Result<()> {
         <dyn Cluster>::read_barrier(self, deadline).await
     }

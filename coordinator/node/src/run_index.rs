@@ -13,12 +13,13 @@ use tenon_service::{ReadState as _, to_api_run};
 use super::Handle;
 
 impl Handle {
-    /// See [`tenon_service::ClusterState::get_run`].
+    /// Returns a run, or `None` if it does not exist. Blocks the thread.
     pub fn get_run(&self, run: RunId) -> Result<Option<Run>> {
         self.state()?.get_run(run)
     }
 
-    /// See [`tenon_service::ClusterState::visit_runs`].
+    /// Calls `visit` for the runs of the wanted namespaces that are older than `before`, from the newest
+    /// to the oldest. Blocks the thread.
     pub fn visit_runs(
         &self,
         is_wanted: &dyn Fn(&str) -> bool,
@@ -33,12 +34,12 @@ impl Handle {
         Ok(self.state()?.live_runs())
     }
 
-    /// See [`tenon_service::ClusterState::submission`].
+    /// Returns a run's submitted documents, its Secrets and its index record. Blocks the thread.
     pub(crate) fn submission(&self, run: RunId) -> Result<(Submission, RunMaterials, RunRecord)> {
         self.state()?.submission(run)
     }
 
-    /// See [`tenon_service::ClusterState::run_origin`].
+    /// Returns the origin of a run, for decisions that grant access. Blocks the thread.
     pub fn run_origin(&self, run: RunId) -> Result<VerifiedOrigin> {
         self.state()?.run_origin(run)
     }

@@ -49,7 +49,7 @@ async fn submit(node: &TestNode, namespace: &str, manifest: String) -> Value {
     response.json()["run"].clone()
 }
 
-/// Waits for the end of a run, and starts it again.
+/// Waits until a run has succeeded, and then starts a rerun of it.
 async fn rerun(node: &TestNode, run: &Value) -> Value {
     let id = text(&run["id"]);
     node.wait_for_run_status(&id, "succeeded").await;

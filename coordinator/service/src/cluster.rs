@@ -41,7 +41,7 @@ pub struct ClusterState {
     pub encrypted_kinds: &'static [&'static str],
 }
 
-/// Anything that can read the replicated state.
+/// Gives read access to the replicated state. The node and the repository service both implement it.
 pub trait ReadState: Send + Sync {
     /// Returns the state. Fails if the coordinator belongs to no cluster, or has stopped.
     fn state(&self) -> Result<Arc<ClusterState>>;

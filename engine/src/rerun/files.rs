@@ -31,7 +31,7 @@ pub struct FileHistory {
     users: BTreeMap<String, ClaimUser>,
     /// The tasks that the ended run has itself kept. Its initial snapshots contain their changes.
     inherited: BTreeSet<String>,
-    /// The same for single rows, each with the run that has executed it.
+    /// The rows of matrices that the ended run has itself kept, each with the run that executed it.
     inherited_rows: Vec<(RunId, String)>,
 }
 

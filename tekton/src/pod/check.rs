@@ -13,7 +13,7 @@ use crate::v1::{StepTemplate, TaskRun, TaskSpec, WorkspaceBinding, WorkspaceDecl
 
 /// Tekton's message for a TaskRun with several claims, if `coschedule` is `workspaces`.
 pub const SEVERAL_CLAIMS: &str = "more than one PersistentVolumeClaim is bound";
-/// Tenon's advice for [`SEVERAL_CLAIMS`].
+/// The hint that Tenon adds to the error [`SEVERAL_CLAIMS`].
 pub const SEVERAL_CLAIMS_HINT: &str = "to allow this, set the feature flag coschedule to disabled";
 
 fn failed(message: impl std::fmt::Display) -> Rejection {

@@ -53,7 +53,7 @@ pub fn add_workspaces(random: &mut Random, run: &mut Value, options: WorkspaceOp
     }
 }
 
-/// Returns the short name of a claim, and the binding of a workspace to it.
+/// Binds a workspace to a randomly chosen claim. Returns the short name of the claim, and the binding.
 fn random_binding(
     random: &mut Random,
     workspace: &'static str,

@@ -15,7 +15,7 @@ const CONFLICT_REASON: &str = "WorkspaceConflict";
 /// The number of operations to find out whether a task depends on another task or on a layer.
 const OPERATIONS_PER_DEPENDENCY: usize = 32;
 
-/// Whether an attempt has the files with which it starts.
+/// Whether the files that an attempt needs at its start are available yet.
 pub(in crate::run) enum StartFiles {
     Ready,
     /// The attempt returns to the queue when the leader has merged its files.

@@ -15,7 +15,7 @@ use crate::{ChunkId, ChunkStore, Description, Result, SnapshotId};
 const MAX_MEMORY: Limit = Limit::bytes("the memory for merging the changes of tasks", 512 << 20);
 /// The estimated memory in bytes of an entry, without its path and its variable parts.
 const ENTRY_BYTES: usize = 600;
-/// The same for an entry that an earlier layer has too.
+/// The estimated memory in bytes of an entry that shares its path and content with an earlier layer.
 const REPETITION_BYTES: usize = 200;
 /// The estimated memory in bytes of a segment or an attribute, without its texts.
 const PART_BYTES: usize = 128;
@@ -232,7 +232,8 @@ impl<'a> TreeReader<'a> {
 pub(super) struct TreeWriter<'a> {
     manifest: ManifestWriter<'a>,
     depth: usize,
-    /// The number and the metadata of the first entry of each linked file.
+    /// For each file with hard links: the number by which later links refer to it, and the metadata
+    /// that was written for its first path.
     inodes: HashMap<(SnapshotId, usize), (u64, Meta)>,
     bytes: u64,
 }

@@ -13,8 +13,8 @@ use crate::chunk::looks_like_root;
 
 /// Minimum, average and maximum size of a chunk of a file, in bytes.
 const FILE_CHUNK_SIZES: [usize; 3] = [32 << 10, 128 << 10, 512 << 10];
-/// The same sizes for a pack of Git. Each clone writes a new pack with all files of a commit, so every
-/// changed file also changes a chunk of the pack.
+/// Minimum, average and maximum size of a chunk of a Git pack, in bytes. They are small, because each
+/// clone writes a new pack with all files of a commit, so every changed file also changes a chunk.
 const GIT_PACK_CHUNK_SIZES: [usize; 3] = [8 << 10, 32 << 10, 128 << 10];
 /// Minimum, average and maximum size of a manifest chunk, in bytes. They are smaller than file
 /// chunks, because one changed timestamp forces the whole chunk to be stored again.
