@@ -5,10 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tenon_forge::{CommitState, Event, EventKind, Forge, PullRequest, Repository};
+use tenon_forge::{BranchSnapshot, CommitState, Event, EventKind, Forge, PullRequest, Repository};
 
+use crate::processed_commits::find_processed_commit;
 use crate::state::{Check, CommitChecks, Coverage, EventFields, Head, Suite, Verdict};
-use crate::store::{Store, list_heads, read_commit, read_head, update_commit};
+use crate::store::{SNAPSHOT, Store, list_heads, read_commit, read_head, update_commit};
+use crate::summaries::{TargetRule, name_summary_of};
 
 /// The maximum number of a commit's suites that are unapproved or no longer current.
 const MAX_MINOR_SUITES: usize = 20;
@@ -61,6 +63,7 @@ pub async fn correct_event<S: PullRequests>(
     let current = current.filter(|current| current.event.updated_at >= event.updated_at);
     if let Some(current) = &current {
         event.target_branch.clone_from(&current.event.target_branch);
+        event.main_branch.clone_from(&current.event.main_branch);
         event.labels.clone_from(&current.event.labels);
         event.is_draft = current.event.is_draft;
     }
@@ -69,6 +72,12 @@ pub async fn correct_event<S: PullRequests>(
 
 /// Records that a pull request was closed, or that a branch or tag was deleted.
 pub async fn close<S: Store>(store: &S, event: &Event) -> Result<(), S::Error> {
+    // Without the head, a comparison would use the snapshot, and miss a branch that is created again.
+    while event.kind == EventKind::Deleted
+        && let Some((mut snapshot, version)) = store.read::<BranchSnapshot>(SNAPSHOT).await?
+        && snapshot.branches.remove(&event.target_branch).is_some()
+        && !store.write(SNAPSHOT, Some(&snapshot), version).await?
+    {}
     loop {
         let (head, version) = read_head(store, event).await?;
         let mut commits: BTreeSet<&String> = head.iter().flat_map(Head::commits).collect();
@@ -132,6 +141,8 @@ pub struct Selection {
     /// The description of the approval that the event brings.
     pub approval: Option<String>,
     pub targets_main: bool,
+    /// The summaries that the target requires, if it is not the main branch and the forge was asked.
+    pub target_rule: Option<TargetRule>,
     pub reads: EventFields,
     /// Whether the checks for this state of the source were already selected, or rejected.
     pub is_repetition: bool,
@@ -144,13 +155,15 @@ pub struct Selection {
 
 impl Selection {
     /// Begins the selection for an event of a delivery. For a pull request, also sets
-    /// [`Event::first`], which decides whether its PipelineRuns start again.
+    /// [`Event::first`], which decides whether its PipelineRuns start again. For a push, sets
+    /// [`Event::processed`].
     pub async fn begin<S: Store>(
         store: &S,
         delivery: &str,
         event: &mut Event,
         age: CommitAge,
     ) -> Result<Selection, S::Error> {
+        event.processed = find_processed_commit(store, delivery, event, &age).await?;
         let (head, _) = read_head(store, event).await?;
         let is_known_head = head.iter().flat_map(Head::commits).any(|id| *id == event.commit);
         let is_current = is_known_head || !matches!(age, CommitAge::ReplacedBy(_));
@@ -266,10 +279,7 @@ impl Selection {
             };
             update_commit(store, &event.commit, change).await?;
         }
-        if has_suite || known.is_some() {
-            self.store_head(store, self.age == CommitAge::Latest).await?;
-        }
-        Ok(())
+        self.store_head(store, self.age == CommitAge::Latest).await
     }
 
     /// Adds the commit to the head of its source. If it `is_confirmed`, retires all other commits.
@@ -348,6 +358,12 @@ impl Selection {
         } else if self.main_branch.is_some() {
             checks.main_branch.clone_from(&self.main_branch);
         }
+        let summary = checks.name_of(Some(&name_summary_of(&self.event)));
+        match self.target_rule {
+            Some(TargetRule::OwnSummary) => _ = checks.optional_summaries.remove(&summary),
+            Some(_) => _ = checks.optional_summaries.insert(summary),
+            None => {}
+        }
         let empty = Suite {
             event: self.event.to_state(),
             registration: repository.registration(),
@@ -376,6 +392,9 @@ impl Selection {
         suite.is_current = self.is_current;
         suite.is_admitted |= self.is_admitted;
         suite.targets_main |= self.targets_main;
+        if let Some(rule) = self.target_rule {
+            suite.needs_common_summary = rule == TargetRule::CommonSummary;
+        }
         if self.reads != EventFields::default() {
             suite.reads = self.reads;
         }

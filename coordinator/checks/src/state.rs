@@ -23,7 +23,7 @@ pub struct Head {
     pub is_main: bool,
     /// Whether the commit was allowed to start runs.
     pub is_admitted: bool,
-    /// Whether the first poll has found the pull request in this state, which then starts no runs.
+    /// Whether a comparison has stored this head without an event.
     pub is_baseline: bool,
     /// For the main branch, the names of the valid PipelineRuns in its files, and [`FILES_PIPELINE`]
     /// if the files have errors. `None` if they are unknown.
@@ -64,6 +64,9 @@ pub struct CommitChecks {
     pub suites: Vec<Suite>,
     /// The statuses that the forge has or may have received, by [`crate::Status::key`].
     pub shown: BTreeMap<String, ShownStatus>,
+    /// The names of the summaries that, according to the forge, their targets do not require.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub optional_summaries: BTreeSet<String>,
     /// The time of the latest event, in milliseconds since 1970.
     pub changed_ms: i64,
     /// Whether the forge agrees, and only a new event can change a status.
@@ -116,6 +119,9 @@ pub struct Suite {
     pub approval: Option<String>,
     /// Whether the pushed branch, or the target of the pull request, is the main branch.
     pub targets_main: bool,
+    /// Whether the target is another branch, but requires the summary of the main branch.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub needs_common_summary: bool,
     pub reads: EventFields,
     /// The checks by the name of their PipelineRun, or of a file with errors.
     pub checks: BTreeMap<String, Check>,
@@ -145,8 +151,10 @@ impl Suite {
 
 /// Returns whether a selection for `known` includes the checks for `event`. Removing a label or
 /// returning to a draft removes no check, because that could hide a failure.
-pub(crate) fn covers(known: &Event, event: &Event, reads: EventFields) -> bool {
+fn covers(known: &Event, event: &Event, reads: EventFields) -> bool {
+    let is_main_unknown = known.main_branch.is_empty() || event.main_branch.is_empty();
     known.target_branch == event.target_branch
+        && (is_main_unknown || known.other_target() == event.other_target())
         && event.labels.iter().all(|label| known.labels.contains(label))
         && (!reads.labels || known.labels.len() == event.labels.len())
         && (!reads.draft || event.is_draft || !known.is_draft)

@@ -10,14 +10,8 @@ use tenon_forge::{CommitState, Event, EventKind, Forge};
 
 use crate::state::{CommitChecks, Coverage, Place, ShownStatus, Suite, Verdict};
 
-/// The last part of the summary status's name. No PipelineRun can have this name.
-pub const SUMMARY: &str = "all checks";
-
-/// The description of a pending summary. It has no count, because each change costs a request.
-const IN_PROGRESS: &str = "Waiting for the checks of this commit";
-
 /// The description of a status that no suite has anymore.
-const NOT_NEEDED: &str = "No longer needed";
+pub(crate) const NOT_NEEDED: &str = "No longer needed";
 
 /// A commit status that the forge should show.
 #[derive(Clone, Debug, PartialEq)]
@@ -74,13 +68,13 @@ impl CommitChecks {
                 add(name, places.collect(), &worst.verdict);
             }
         }
-        let summary_name = self.name_of(Some(SUMMARY));
-        if let Some((places, verdict)) = self.summarize(&deciding, &waiting) {
-            add(&summary_name, places, &verdict);
+        let summaries = self.derive_summaries(&deciding, &waiting);
+        for (name, (places, verdict)) in &summaries {
+            add(name, places.clone(), verdict);
         }
         // A forge cannot delete a status, and an obsolete one could block a merge forever.
         for (key, shown) in &self.shown {
-            if shown.name != summary_name
+            if !summaries.contains_key(&shown.name)
                 && !entries.contains_key(&shown.name)
                 && let Some(verdict) = self.replace_obsolete(shown, &deciding)
             {
@@ -211,37 +205,13 @@ impl CommitChecks {
         (is_news || self.has_shown(&own)).then_some(own)
     }
 
-    /// Returns the summary status. Branches other than the main branch get none, because a pull
-    /// request that is opened later would be green until its webhook arrives.
-    fn summarize(&self, deciding: &[&Suite], waiting: &[&Event]) -> Option<(Vec<Place>, Verdict)> {
-        let has_summary = |suite: &&&Suite| {
-            let has_results = !suite.checks.is_empty() || suite.notice().is_some();
-            suite.event.is_proposal() || self.main_branch.is_some() && has_results
-        };
-        let events = deciding.iter().filter(has_summary).map(|suite| &suite.event);
-        let events = events.chain(waiting.iter().copied().filter(|event| event.is_proposal()));
-        let places: Vec<Place> = events.map(Place::of).collect();
-        if places.is_empty() && !self.has_shown(&self.name_of(Some(SUMMARY))) {
-            return None;
-        }
-        if !waiting.is_empty() {
-            return Some((places, Verdict::new(CommitState::Running, IN_PROGRESS)));
-        }
-        if !places.is_empty() {
-            return Some((places, summarize_suites(deciding)));
-        }
-        let merged =
-            self.suites.iter().filter(|suite| suite.event.is_proposal() && suite.is_admitted);
-        let verdict = match &merged.collect::<Vec<_>>()[..] {
-            [] if self.main_branch.is_some() => Verdict::skipped(NOT_NEEDED),
-            [] => Verdict::new(CommitState::Cancelled, "No checks were selected for this commit"),
-            merged => summarize_suites(merged),
-        };
-        Some((places, verdict))
-    }
-
     /// Returns the replacement for a status that no suite has anymore, or `None` if it can stay.
     fn replace_obsolete(&self, shown: &ShownStatus, deciding: &[&Suite]) -> Option<Verdict> {
+        if self.may_permit_merge(&shown.name) {
+            let text = "No pull request to this status's branch has this commit anymore";
+            let has_ended = shown.state.is_some_and(CommitState::is_final);
+            return (!has_ended).then(|| Verdict::new(CommitState::Cancelled, text));
+        }
         let is_check = shown.name.contains(" / ");
         if deciding.iter().any(|suite| suite.event.is_proposal() && !suite.is_complete()) {
             let text = "Waiting until it is known whether this check is needed";
@@ -251,7 +221,7 @@ impl CommitChecks {
         (shown.state != Some(CommitState::Succeeded)).then_some(verdict)
     }
 
-    fn has_shown(&self, name: &str) -> bool {
+    pub(crate) fn has_shown(&self, name: &str) -> bool {
         self.shown.values().any(|shown| shown.name == name)
     }
 
@@ -267,58 +237,15 @@ impl CommitChecks {
     }
 
     fn create_status(&self, name: &str, place: Place, verdict: Verdict) -> Status {
-        let is_summary = name == self.name_of(Some(SUMMARY));
+        let is_summary = self.is_summary(name);
         Status { key: self.key_of(name, &place), name: name.to_owned(), place, verdict, is_summary }
     }
-}
-
-/// Combines the results of suites. The result is green only if all needed checks are known and green.
-fn summarize_suites(suites: &[&Suite]) -> Verdict {
-    let checks = || {
-        let all = suites
-            .iter()
-            .flat_map(|suite| suite.checks.iter().map(move |(name, check)| (*suite, name, check)));
-        all.filter(|(suite, name, _)| !suite.is_excused(name, suites))
-    };
-    let unsuccessful = checks().filter(|(.., check)| !check.verdict.is_green());
-    let unsuccessful = unsuccessful.map(|(suite, name, check)| {
-        let name = match suites {
-            [_] => name.clone(),
-            _ => format!("{name} ({})", suite.event.describe_source()),
-        };
-        let text = match check.verdict.state {
-            CommitState::Failed => format!("{name} has failed"),
-            CommitState::Cancelled => format!("{name} was cancelled"),
-            _ => return Verdict::new(CommitState::Running, IN_PROGRESS),
-        };
-        Verdict { text, ..check.verdict.clone() }
-    });
-    let obstacles = suites.iter().filter_map(|suite| suite.find_obstacle());
-    if let Some(worst) = obstacles.chain(unsuccessful).min_by_key(Verdict::rank) {
-        return worst;
-    }
-    // The path filters of a push see only its own commits, and can miss other changes of the branch.
-    let is_sufficient = |suite: &Suite| {
-        suite.event.is_proposal() || suite.targets_main || !suite.reads.changed_files
-    };
-    if !checks().any(|(suite, ..)| is_sufficient(suite)) {
-        return Verdict::new(
-            CommitState::Held,
-            "Not checked, because no PipelineRun matches this pull request",
-        );
-    }
-    let skipped = checks().filter(|(.., check)| check.verdict.is_skipped).count();
-    let text = match (checks().count() - skipped, skipped) {
-        (passed, 0) => format!("{passed} passed"),
-        (passed, _) => format!("{passed} passed, {skipped} skipped by path filters"),
-    };
-    Verdict::new(CommitState::Succeeded, &text)
 }
 
 impl Suite {
     /// Returns whether a PipelineRun could not start for a push, but runs for a pull request. Its
     /// trigger may read fields that only pull requests have.
-    fn is_excused(&self, name: &str, deciding: &[&Suite]) -> bool {
+    pub(crate) fn is_excused(&self, name: &str, deciding: &[&Suite]) -> bool {
         let has_run =
             |suite: &&Suite| suite.checks.get(name).is_some_and(|check| !check.runs.is_empty());
         !self.event.is_proposal()
@@ -328,7 +255,7 @@ impl Suite {
     }
 
     /// Returns the status about the suite as a whole: its approval, or an error.
-    fn notice(&self) -> Option<Verdict> {
+    pub(crate) fn notice(&self) -> Option<Verdict> {
         if let Coverage::Unapproved(verdict) | Coverage::Failed(verdict) = &self.coverage {
             return Some(verdict.clone());
         }
@@ -338,29 +265,5 @@ impl Suite {
         } else {
             Verdict::new(CommitState::Succeeded, approval)
         })
-    }
-
-    /// Returns the reason why the suite has not passed even if all its checks have.
-    fn find_obstacle(&self) -> Option<Verdict> {
-        let (state, text) = match &self.coverage {
-            Coverage::Unapproved(verdict) | Coverage::Failed(verdict) => {
-                return Some(verdict.clone());
-            }
-            _ if self.is_complete() => return None,
-            Coverage::Suppressed if self.checks.is_empty() && !self.event.is_proposal() => {
-                return None;
-            }
-            Coverage::Suppressed => (
-                CommitState::Held,
-                "Not checked, because the commit message contains [skip ci]; comment /test",
-            ),
-            Coverage::Complete => {
-                (CommitState::Held, "Waiting until the draft is ready for review")
-            }
-            Coverage::Partial if !self.event.is_proposal() && !self.targets_main => return None,
-            Coverage::Partial if self.is_current => (CommitState::Running, IN_PROGRESS),
-            Coverage::Partial => (CommitState::Cancelled, "Replaced before all checks had started"),
-        };
-        Some(Verdict::new(state, text))
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tenon_forge::{Event, Repository};
+use tenon_forge::{BranchSnapshot, Event, Repository};
 
 use crate::state::{CommitChecks, Head};
 
@@ -13,6 +13,10 @@ use crate::state::{CommitChecks, Head};
 const MAX_HEADS: usize = 2_000;
 /// The number of commits whose checks are kept although they are no head and have no active run.
 const MAX_FORMER_COMMITS: usize = 500;
+/// The age in milliseconds after which a snapshot is too old to start runs for its differences.
+const MAX_SNAPSHOT_AGE_MS: i64 = 14 * 24 * 3_600_000;
+/// The name of a repository's only [`BranchSnapshot`].
+pub(crate) const SNAPSHOT: &str = "branches";
 
 /// A type of stored object.
 pub trait Record: Clone + Default + Serialize + DeserializeOwned + Send + Sync + 'static {
@@ -26,6 +30,10 @@ impl Record for Head {
 
 impl Record for CommitChecks {
     const KIND: &str = "CommitChecks";
+}
+
+impl Record for BranchSnapshot {
+    const KIND: &str = "Branches";
 }
 
 /// The replicated state of one repository. Version 0 stands for a record that does not exist.
@@ -73,6 +81,22 @@ pub(crate) async fn list_heads<S: Store>(store: &S) -> Result<Vec<(Head, u64)>, 
     let mut heads = store.list(|head: Head, version| (head, version)).await?;
     heads.retain(|(head, _)| store.repository().accepts(&head.registration));
     Ok(heads)
+}
+
+/// Returns the snapshot of the branches and tags, unless it is too old or from a former owner.
+pub(crate) async fn read_snapshot<S: Store>(
+    store: &S,
+) -> Result<(Option<BranchSnapshot>, u64), S::Error> {
+    let (snapshot, version) = store.read::<BranchSnapshot>(SNAPSHOT).await?.unzip();
+    let is_usable = |snapshot: &BranchSnapshot| {
+        // Earlier releases stored no time, and only compared branches if an interval was set.
+        let is_recent = match snapshot.taken_ms {
+            0 => store.repository().poll_ms.is_some(),
+            taken_ms => store.now_ms() - taken_ms < MAX_SNAPSHOT_AGE_MS,
+        };
+        is_recent && store.repository().accepts(&snapshot.registration)
+    };
+    Ok((snapshot.filter(is_usable), version.unwrap_or(0)))
 }
 
 /// Returns the checks of a commit with their version, or an empty record.

@@ -65,6 +65,7 @@ pub const CONFLICT_SCHEDULE_EXISTS: &str = "conflict/schedule-exists"; // A sche
 pub const CONFLICT_SECRETS_KEY: &str = "conflict/secrets-key"; // The node does not have the secrets key of the cluster.
 pub const CONFLICT_SEVERAL_TASKS: &str = "conflict/several-tasks"; // Several custom tasks are active, and the request names none.
 pub const CONFLICT_SURROUNDINGS: &str = "conflict/surroundings"; // The configuration of the TaskRun cannot be recreated for a shell.
+pub const CONFLICT_TAG_MOVED: &str = "conflict/tag-moved"; // The run cannot be approved, because its tag has moved or was deleted.
 pub const CONFLICT_TASK_NOT_WAITING: &str = "conflict/task-not-waiting"; // The task is not waiting for a decision.
 pub const CONFLICT_TOO_MANY_TOKENS: &str = "conflict/too-many-tokens"; // The person has the maximum number of personal tokens.
 pub const CONFLICT_UNRESOLVED: &str = "conflict/unresolved"; // The run cannot be repeated, because its references were not fetched.

@@ -197,11 +197,11 @@ impl Delivery {
         self
     }
 
-    /// Creates a delivery for a push that was detected by polling. `snapshot` is the version of the
-    /// older of the two branch snapshots that were compared.
-    pub fn from_comparison(event: Event, snapshot: u64, now_ms: i64) -> Delivery {
+    /// Creates a delivery for a push that was detected by polling. `version` identifies the stored
+    /// state of its branch or tag.
+    pub fn from_comparison(event: Event, version: u64, now_ms: i64) -> Delivery {
         let Event { target_branch, commit, .. } = &event;
-        let id = hash(format!("{target_branch} {commit} {snapshot}").as_bytes());
+        let id = hash(format!("{target_branch} {commit} {version}").as_bytes());
         let id = format!("{COMPARISON_ID_PREFIX}{id}");
         let forge = Some(Forge::Git);
         let events = vec![event];

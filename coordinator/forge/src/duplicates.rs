@@ -4,8 +4,6 @@
 //! branches, or a sender that repeats a request. On the other hand, two deliveries with the same
 //! commit can be different pushes, if the branch was reset in between.
 
-use std::collections::BTreeMap;
-
 use crate::delivery::{Delivery, Stage};
 use crate::event::{Event, EventKind};
 use crate::json::is_zero_commit;
@@ -30,29 +28,6 @@ pub fn find_first_delivery(now: &Delivery, event: &Event, all: &[Delivery]) -> S
         // their runs.
         Some(reported) => reported.event.first.clone(),
         None => now.id.clone(),
-    }
-}
-
-/// The changes that deliveries have reported, by the name of their branch or pull request.
-pub struct ReportedChanges<'d>(BTreeMap<String, Vec<ReportedChange<'d>>>);
-
-impl<'d> ReportedChanges<'d> {
-    /// `all` must be in chronological order.
-    pub fn new(all: &'d [Delivery]) -> ReportedChanges<'d> {
-        let mut by_name = BTreeMap::<String, Vec<ReportedChange<'d>>>::new();
-        for change in list_changes(all) {
-            by_name.entry(place(change.event).1).or_default().push(change);
-        }
-        ReportedChanges(by_name)
-    }
-
-    /// Returns whether a delivery other than `now` has already reported the push in `event`.
-    pub fn contains(&self, now: &Delivery, event: &Event) -> bool {
-        let here = place(event);
-        let changes = self.0.get(&here.1).into_iter().flatten().copied();
-        let reported: Vec<ReportedChange<'_>> =
-            changes.filter(|change| change.is_other_report(now, &here)).collect();
-        find_earlier_report(now, event, &reported).is_some()
     }
 }
 

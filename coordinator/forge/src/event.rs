@@ -51,9 +51,17 @@ pub struct Event {
     pub commit: String,
     /// The latest commit of the branch or pull request before the event.
     pub before: String,
+    /// For a push to a branch, the last commit that the cluster had processed, which replaces `before`
+    /// for path filters. Empty if it had processed none, and `None` if this is unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub processed: Option<String>,
     /// The branch that was pushed to, or the base branch of a pull request. A tag has its full
     /// name, and so does a branch whose name begins with `refs/`. See [`Event::full_ref`].
     pub target_branch: String,
+    /// For a pull request or a merge group, the repository's main branch. Empty if it is unknown, or
+    /// unless [`crate::Forge::requires_statuses_by_name`].
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub main_branch: String,
     /// The branch that the commits come from, such as the head branch of a pull request.
     pub source_branch: String,
     /// The number of the pull request.
@@ -197,6 +205,14 @@ impl Event {
     /// Returns whether the event belongs to a pull request or to a group of a merge queue.
     pub fn is_proposal(&self) -> bool {
         self.number.is_some() || self.merge_group().is_some()
+    }
+
+    /// Returns the branch into which a pull request or merge group is merged, unless that is or may be
+    /// the main branch.
+    pub fn other_target(&self) -> Option<&str> {
+        let of_request = self.number.map(|_| &*self.target_branch);
+        let target = of_request.or(self.merge_group().map(|(base, _)| base))?;
+        (!self.main_branch.is_empty() && target != self.main_branch).then_some(target)
     }
 
     /// Returns whether `commit` is a complete commit ID.

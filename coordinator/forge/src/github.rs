@@ -247,6 +247,7 @@ pub fn parse_pull_request(request: &Value) -> Event {
         kind: EventKind::Request,
         commit: text(request, "head.sha"),
         target_branch: from_branch(&text(request, "base.ref")),
+        main_branch: from_branch(&text(request, "base.repo.default_branch")),
         source_branch,
         is_on_own_branch,
         number: number(request, "number"),

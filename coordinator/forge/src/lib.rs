@@ -17,6 +17,7 @@ mod api;
 mod app;
 mod app_webhook;
 mod bitbucket;
+mod branch_snapshot;
 mod check_output;
 mod comment;
 mod connection;
@@ -32,7 +33,6 @@ mod gitlab;
 mod history;
 mod json;
 mod merge_group;
-mod missed_pushes;
 mod payload;
 mod permissions;
 mod proposal;
@@ -40,6 +40,7 @@ mod pull_requests;
 mod refs;
 mod registration;
 mod repository;
+mod required_statuses;
 mod review;
 mod run_permissions;
 mod status;
@@ -54,6 +55,7 @@ pub use admission::{Admission, UserTrust, decide_admission};
 pub use api::{ApiCall, CallOutcome, RepositoryApi, interpret_response};
 pub use app::{App, build_access_token_call, build_installation_call, parse_access_token};
 pub use app_webhook::AppWebhook;
+pub use branch_snapshot::BranchSnapshot;
 pub use check_output::{FailedTest, RunDetails, TaskRow};
 pub use comment::CommentCommand;
 pub use connection::{
@@ -69,7 +71,6 @@ pub use forge::{Forge, UnknownForge};
 pub use git_hook::compare_refs;
 pub use history::PullRequestHistory;
 pub use json::has_skip_marker;
-pub use missed_pushes::{BranchSnapshot, has_webhook_delivery};
 pub use payload::{PushedCommit, complete_payload};
 pub use permissions::{
     Permission, build_commit_pull_requests_call, build_permission_call, build_status_probe_call,
@@ -84,6 +85,7 @@ pub use pull_requests::{
 pub use refs::{parse_ref_name, to_full_ref};
 pub use registration::Registration;
 pub use repository::Repository;
+pub use required_statuses::RequiredStatuses;
 pub use review::{
     Contributor, HeldRequest, PULL_REQUEST_APPROVERS, Review, hide_approver_addresses,
 };

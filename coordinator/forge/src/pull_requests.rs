@@ -83,6 +83,7 @@ impl PullRequest {
         *comment = Event {
             commit: request.commit,
             target_branch: request.target_branch,
+            main_branch: request.main_branch,
             source_branch: request.source_branch,
             source_url: request.source_url,
             target_url: request.target_url,

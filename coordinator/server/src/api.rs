@@ -294,6 +294,10 @@ impl Api {
         let run = fields::run_id(&request.id)?;
         let word = if request.approved { "approved" } else { "rejected" };
         context.caller.add_audit_detail(format!("{word} task {:?}", request.task));
+        let checks_tag = request.approved && !request.accept_moved_tag;
+        if request.approved && request.accept_moved_tag {
+            context.caller.add_audit_detail("accepted a moved tag");
+        }
         let (by, roles) = context.caller.name_and_roles();
         let mut decide = Decide::from_request(Time(now()), run, request, by, roles)?;
         self.check_run_access(&context, run).await?;
@@ -307,6 +311,9 @@ impl Api {
         let (node, checked) = (self.node.clone(), decide.clone());
         let check = move || node.check_decision_counts(run, &checked.task, &checked.decision);
         self.before_deadline(&context, blocking(check)).await?;
+        if checks_tag {
+            self.git.check_tag_of(run).await?;
+        }
         self.perform(decide, &context).await?;
         self.find_run(run).await
     }

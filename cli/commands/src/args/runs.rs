@@ -34,7 +34,7 @@ pub enum RunsCommand {
     ///
     /// `tenon runs explain` shows what the task waits for, and who can approve it.
     #[command(after_help = "Example:\n  tenon runs approve latest --task go-live -m 'looks good'")]
-    Approve(RunsDecideArgs),
+    Approve(RunsApproveArgs),
     /// Reject a task that waits for approval
     ///
     /// Usually the task then fails. The pipeline determines how many people must reject it.
@@ -243,6 +243,17 @@ pub struct RunsDecideArgs {
     /// Output format
     #[arg(short, long, value_enum, default_value = "pretty", value_name = "FORMAT")]
     pub output: Output,
+}
+
+/// The arguments of `tenon runs approve`.
+#[derive(Debug, Args)]
+pub struct RunsApproveArgs {
+    #[command(flatten)]
+    pub decision: RunsDecideArgs,
+
+    /// Approve the run of a tag even if the tag has since moved or been deleted
+    #[arg(long)]
+    pub accept_moved_tag: bool,
 }
 
 /// The modes in which Tekton can cancel a PipelineRun.

@@ -263,7 +263,8 @@ impl RunSource for ClusterRuns {
 
     fn decide(&self, run: &Run, decision: &ApprovalDecision) -> Result<Run, Failure> {
         let (id, task, message) = (run.id.clone(), decision.task.clone(), decision.message.clone());
-        let request = DecideRunRequest { id, task, approved: decision.approved, message };
+        let (approved, accept_moved_tag) = (decision.approved, decision.accepts_moved_tag);
+        let request = DecideRunRequest { id, task, approved, message, accept_moved_tag };
         self.ask(self.remote.client.decide_run(request))
     }
 

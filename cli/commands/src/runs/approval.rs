@@ -28,6 +28,13 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(10);
 /// edit the run's files directly anyway.
 const LOCAL_USER_ROLES: [&str; 4] = ["viewer", "submitter", "operator", "admin"];
 
+/// The command with which a user answers a task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Answer {
+    Approve { accepts_moved_tag: bool },
+    Reject,
+}
+
 /// The decision of a user to approve or reject a task that waits for approval.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ApprovalDecision {
@@ -37,6 +44,9 @@ pub struct ApprovalDecision {
     pub task: String,
     /// Whether the task is approved, and may continue.
     pub approved: bool,
+    /// Only a cluster has runs for tags, so this is not stored.
+    #[serde(skip)]
+    pub accepts_moved_tag: bool,
     /// The reason for the decision, as shown to other users.
     pub message: String,
     by: String,
@@ -151,13 +161,15 @@ fn current_user() -> String {
 pub fn execute_decision(
     runs: &dyn RunSource,
     args: &RunsDecideArgs,
-    approved: bool,
+    answer: Answer,
 ) -> Result<Exit, Failure> {
+    let approved = answer != Answer::Reject;
     let run = runs.find(&args.run)?;
     let decision = ApprovalDecision {
         id: random::new_id().to_string(),
         task: args.task.clone().unwrap_or_default(),
         approved,
+        accepts_moved_tag: answer == Answer::Approve { accepts_moved_tag: true },
         message: args.message.clone().unwrap_or_default(),
         by: current_user(),
         time: terminal::now(),

@@ -268,8 +268,13 @@ pub fn execute_runs(
         RunsCommand::List(args) => list::execute_list(runs, args),
         RunsCommand::Show(args) => show::execute_show(runs, args, server),
         RunsCommand::Cancel(args) => cancel::execute_cancel(runs, args),
-        RunsCommand::Approve(args) => approval::execute_decision(runs, args, true),
-        RunsCommand::Reject(args) => approval::execute_decision(runs, args, false),
+        RunsCommand::Approve(args) => {
+            let answer = approval::Answer::Approve { accepts_moved_tag: args.accept_moved_tag };
+            approval::execute_decision(runs, &args.decision, answer)
+        }
+        RunsCommand::Reject(args) => {
+            approval::execute_decision(runs, args, approval::Answer::Reject)
+        }
         RunsCommand::Rerun(args) => runs.rerun(&runs.find(&args.run)?, args),
         RunsCommand::Reproduce(args) => reproduce::execute_reproduce(args, server, state_dir),
         RunsCommand::Explain(args) => explain::execute_explain(runs, args),

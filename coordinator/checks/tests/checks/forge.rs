@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tenon_checks::SUMMARY;
 use tenon_forge::{CommitState, Event, EventKind, Forge, PullRequest, compare_refs};
 
 pub const PREFIX: &str = "Pipelines as Code CI / ";
@@ -32,6 +33,8 @@ pub enum Trigger {
     SkippedFor(&'static str),
     Ready,
     Label,
+    /// A push to the main branch that changes the directory `api`. Contains a version of its files.
+    ChangedApi(usize),
 }
 
 pub struct Request {
@@ -48,6 +51,10 @@ pub struct ModelForge {
     pub commits: BTreeMap<String, Vec<(&'static str, Trigger)>>,
     pub branches: BTreeMap<String, String>,
     pub main_commits: BTreeSet<String>,
+    /// The branches as they were when the repository was connected.
+    pub first_branches: BTreeMap<String, String>,
+    /// Whether the branch `release` requires the summary of the main branch.
+    pub has_old_rule: bool,
     pub requests: Vec<Request>,
     /// The states by the result of [`ModelForge::board`] and by name.
     pub statuses: BTreeMap<(String, String), BTreeMap<String, CommitState>>,
@@ -69,7 +76,7 @@ impl ModelForge {
             _ if event.number.is_none() => trigger == Trigger::Push,
             Trigger::Label => !event.labels.is_empty(),
             _ if event.adds_label() => false,
-            Trigger::Push => false,
+            Trigger::Push | Trigger::ChangedApi(_) => false,
             Trigger::Request(target) | Trigger::SkippedFor(target) => target == event.target_branch,
             Trigger::Ready => !event.is_draft,
         };
@@ -77,6 +84,32 @@ impl ModelForge {
         matching
             .map(|(name, trigger)| (*name, !matches!(trigger, Trigger::SkippedFor(_))))
             .collect()
+    }
+
+    /// Returns the version of the directory `api` in a commit.
+    pub fn api_of(&self, commit: &str) -> Option<usize> {
+        self.commits.get(commit)?.iter().find_map(|(_, trigger)| match trigger {
+            Trigger::ChangedApi(version) => Some(*version),
+            _ => None,
+        })
+    }
+
+    /// Returns the name of the summary that an event's target requires.
+    pub fn summary_for(&self, event: &Event) -> String {
+        let target = &*event.target_branch;
+        let is_common = target == "main" || target == "release" && self.has_old_rule;
+        if is_common || event.number.is_none() || self.kind == Some(Forge::GitLab) {
+            return SUMMARY.to_owned();
+        }
+        format!("{SUMMARY} ({target})")
+    }
+
+    /// Returns whether a rule that requires the summary, or one that requires all statuses, is met.
+    pub fn is_mergeable(&self, request: &Event) -> bool {
+        let statuses = self.statuses_of(request);
+        let is_green = |state: &CommitState| *state == CommitState::Succeeded;
+        statuses.get(&self.summary_for(request)).is_some_and(is_green)
+            || !statuses.is_empty() && statuses.values().all(is_green)
     }
 
     /// Moves a branch, or deletes it for `None`.
@@ -105,6 +138,7 @@ impl ModelForge {
             commit: self.branches[branch].clone(),
             source_branch: branch.to_owned(),
             target_branch: target.to_owned(),
+            main_branch: if self.kind == Some(Forge::GitLab) { "" } else { "main" }.to_owned(),
             is_on_own_branch: true,
             is_draft,
             ..Event::default()
@@ -166,11 +200,4 @@ impl ModelForge {
             .cloned()
             .unwrap_or_default()
     }
-}
-
-/// Returns whether a rule that requires the summary, or one that requires all statuses, is met.
-pub fn is_mergeable(statuses: &BTreeMap<String, CommitState>) -> bool {
-    let is_green = |state: &CommitState| *state == CommitState::Succeeded;
-    statuses.get(tenon_checks::SUMMARY).is_some_and(is_green)
-        || !statuses.is_empty() && statuses.values().all(is_green)
 }

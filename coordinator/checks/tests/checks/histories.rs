@@ -4,16 +4,16 @@
 use std::task::{Context, Waker};
 use std::time::{Duration, Instant};
 
-use tenon_checks::PollScope;
 use tenon_forge::{CommitState, Forge};
 
-use crate::forge::{Trigger, is_mergeable};
+use crate::forge::Trigger;
 use crate::leader::{Bug, Cluster, Task, World, complete};
 
 const TIME_LIMIT: Duration = Duration::from_secs(30);
 const MAX_STEPS: u64 = 120;
 const TOPICS: [&str; 3] = ["a", "b", "c"];
-const TARGETS: [&str; 2] = ["main", "release"];
+/// Pull requests to the last target are stacked on that of this topic.
+const TARGETS: [&str; 3] = ["main", "release", "a"];
 
 impl World {
     fn random_commit(&mut self) -> String {
@@ -33,6 +33,10 @@ impl World {
                 _ => pipelines.push((name, Trigger::Request(target))),
             }
         }
+        let of_main = self.forge.branches.get("main").and_then(|head| self.forge.api_of(head));
+        let unchanged = of_main.filter(|_| self.random.below(2) == 0);
+        pipelines
+            .push(("deploy", Trigger::ChangedApi(unchanged.unwrap_or(self.forge.commits.len()))));
         self.forge.commit(&pipelines)
     }
 
@@ -42,7 +46,7 @@ impl World {
         let target = self.random.pick(TARGETS)?;
         let open = self.random.pick(self.forge.open_requests()).map(|(index, _)| index);
         let sent = self.forge.webhooks.len();
-        match self.random.below(16) {
+        match self.random.below(17) {
             0 | 1 => {
                 let commit = self.random_commit();
                 self.forge.push(topic, Some(&commit));
@@ -65,6 +69,10 @@ impl World {
                 self.forge.change(index, |request| request.is_open = !request.is_open);
             }
             14 => self.forge.comment(open?, self.random.pick(["", "test", "docs"])?),
+            15 => {
+                let commit = self.random_commit();
+                self.forge.push("main", Some(&commit));
+            }
             _ => self.forge.push(topic, None),
         }
         for position in sent..self.forge.webhooks.len() {
@@ -104,12 +112,10 @@ impl World {
         self.runs[latest].state.is_final().then(|| self.rerun(latest))
     }
 
-    /// Merges a green pull request. Those with odd numbers have no automatic merge, and stay open.
+    /// Merges a green pull request, in half of the cases by a fast-forward. Those with odd numbers have no automatic merge, and stay open.
     fn merge_on_green(&mut self) -> Option<()> {
         let (index, request) = self.forge.open_requests().find(|(index, request)| {
-            index % 2 == 0
-                && !request.event.is_draft
-                && is_mergeable(&self.forge.statuses_of(&request.event))
+            index % 2 == 0 && !request.event.is_draft && self.forge.is_mergeable(&request.event)
         })?;
         let event = request.event.clone();
         self.note("merged", &event);
@@ -126,9 +132,21 @@ fn play(seed: u64, bug: Option<Bug>) -> Option<String> {
         Cluster::new(if seed.is_multiple_of(3) { Forge::GitLab } else { Forge::GitHub }, seed);
     let world = || cluster.world.borrow_mut();
     world().bug = bug;
-    world().has_api_errors = true;
+    world().forge.has_old_rule = seed.is_multiple_of(5);
     let first = world().random_commit();
     world().forge.push("a", Some(&first));
+    if seed % 4 < 2 {
+        for _ in 0..6 {
+            world().act_as_user();
+        }
+        world().log.push("the repository is connected".to_owned());
+        cluster.connect();
+    } else {
+        let forge = std::mem::take(&mut world().forge);
+        cluster.connect();
+        world().forge = forge;
+    }
+    world().has_api_errors = true;
     let mut tasks: [Option<Task<'_>>; 3] = [None, None, None];
     for _ in 0..20 + seed % (MAX_STEPS - 19) {
         let choice = world().random.below(40);
@@ -137,7 +155,7 @@ fn play(seed: u64, bug: Option<Bug>) -> Option<String> {
             8..=20 => _ = world().deliver_webhook(),
             21..=35 => _ = world().end_any_run(),
             36 | 37 => _ = world().rerun_any_run(),
-            38 => tasks[2] = Some(Box::pin(cluster.poll_forge(PollScope::All))),
+            38 => tasks[2] = Some(Box::pin(cluster.poll_forge())),
             _ => {
                 tasks = [None, None, None];
                 cluster.elect_leader();
@@ -151,6 +169,9 @@ fn play(seed: u64, bug: Option<Bug>) -> Option<String> {
             let mut context = Context::from_waker(Waker::noop());
             tasks[chosen].take_if(|task| task.as_mut().poll(&mut context).is_ready());
         }
+        let borrowed = world().find_borrowed_summary();
+        let violation = world().violation.take();
+        world().violation = violation.or(borrowed);
         world().merge_on_green();
         if world().violation.is_some() {
             break;
@@ -163,14 +184,15 @@ fn play(seed: u64, bug: Option<Bug>) -> Option<String> {
         for _ in 0..2 {
             cluster.settle();
             world().forge.time += 1;
-            complete(cluster.poll_forge(PollScope::All));
+            complete(cluster.poll_forge());
         }
         cluster.settle();
         while world().end_any_run().is_some() {}
         cluster.settle();
     }
     let world = cluster.world.borrow();
-    let violation = world.violation.clone().or_else(|| world.find_wrong_status())?;
+    let violation = world.violation.clone().or_else(|| world.find_wrong_status());
+    let violation = violation.or_else(|| world.find_untested_change())?;
     Some(format!("{}\nseed {seed}: {violation}", world.log.join("\n")))
 }
 
@@ -196,6 +218,8 @@ fn the_histories_find_deliberate_bugs() {
         Bug::TrustsLateWebhooks,
         Bug::SendsEachStatusOnce,
         Bug::ForgetsReruns,
+        Bug::SharesSummaryBetweenTargets,
+        Bug::TrustsPreviousCommitOfWebhook,
     ] {
         let found = (0..2_000).find_map(|seed| play(seed, Some(bug)));
         let found = found.unwrap_or_else(|| panic!("{bug:?} was not found"));

@@ -1,11 +1,8 @@
-//! The two promises, judged only by the forge and the runs, and never by the stored checks.
+//! The promises, judged only by the forge and the runs, and never by the stored checks.
 
-use std::collections::BTreeMap;
+use tenon_forge::{CommitState, Event, Forge, compare_refs};
 
-use tenon_checks::SUMMARY;
-use tenon_forge::{CommitState, Event, compare_refs};
-
-use crate::forge::is_mergeable;
+use crate::forge::Trigger;
 use crate::leader::{Run, World};
 
 fn is_for(run: &Run, event: &Event) -> bool {
@@ -38,14 +35,14 @@ impl World {
             board.0.trim_start_matches('0'),
             board.1
         ));
-        let statuses = self.forge.statuses.entry(board.clone()).or_default();
-        statuses.insert(name.to_owned(), state);
-        if state != CommitState::Succeeded || !is_mergeable(statuses) {
+        self.forge.statuses.entry(board.clone()).or_default().insert(name.to_owned(), state);
+        if state != CommitState::Succeeded {
             return;
         }
         for (index, request) in self.forge.open_requests() {
             let event = &request.event;
             if self.forge.board(&event.commit, &event.source_branch) == *board
+                && self.forge.is_mergeable(event)
                 && self.received.contains(&request.version)
                 && let Some(pipeline) = self.find_unpassed(event)
             {
@@ -55,11 +52,54 @@ impl World {
         }
     }
 
+    /// Checks that no result for one target satisfies the summary of another one. This must also hold
+    /// before the cluster has learned of a change.
+    pub fn find_borrowed_summary(&self) -> Option<String> {
+        let forge = &self.forge;
+        let is_borrowed = |event: &Event| {
+            let name = forge.summary_for(event);
+            let is_green = forge.statuses_of(event).get(&name) == Some(&CommitState::Succeeded);
+            let has_passed = |pipeline: &str| {
+                self.runs.iter().any(|run| {
+                    (&*run.pipeline, run.state) == (pipeline, CommitState::Succeeded)
+                        && run.event.number.is_some()
+                        && (&run.event.commit, &run.event.target_branch)
+                            == (&event.commit, &event.target_branch)
+                })
+            };
+            let is_missing = |(pipeline, trigger): &(&str, Trigger)| {
+                matches!(trigger, Trigger::Request(target) if *target == event.target_branch)
+                    && !has_passed(pipeline)
+            };
+            is_green && forge.commits[&event.commit].iter().any(is_missing)
+        };
+        // These rules cannot tell the targets apart. Nothing requires a summary for a topic.
+        if forge.kind == Some(Forge::GitLab) || forge.has_old_rule {
+            return None;
+        }
+        let mut protected = forge
+            .open_requests()
+            .filter(|(_, request)| ["main", "release"].contains(&&*request.event.target_branch));
+        let (index, _) = protected.find(|(_, request)| is_borrowed(&request.event))?;
+        Some(format!("pull request {index} has a summary that was not earned for its target"))
+    }
+
+    /// Checks that the current files in `api` on the main branch have had a run.
+    pub fn find_untested_change(&self) -> Option<String> {
+        let forge = &self.forge;
+        let current = forge.api_of(forge.branches.get("main")?)?;
+        let runs = self.runs.iter().filter(|run| run.pipeline == "deploy");
+        let mut tested = runs.map(|run| &run.event.commit).chain(forge.first_branches.get("main"));
+        (!tested.any(|commit| forge.api_of(commit) == Some(current)))
+            .then(|| "a change of the main branch was never tested".to_owned())
+    }
+
     /// Checks the second promise: the forge shows the true result of each pull request and branch.
     pub fn find_wrong_status(&self) -> Option<String> {
         let requests: Vec<&Event> =
             self.forge.open_requests().map(|(_, request)| &request.event).collect();
-        let pushes = compare_refs(&BTreeMap::new(), &self.forge.branches);
+        let mut pushes = compare_refs(&self.forge.first_branches, &self.forge.branches);
+        pushes.retain(|push| !push.commit.is_empty());
         for event in requests.iter().copied().chain(&pushes) {
             let statuses = self.forge.statuses_of(event);
             let wrong =
@@ -97,7 +137,7 @@ impl World {
             let has_summary = event.number.is_some() || event.target_branch == "main";
             let has_draft =
                 requests.iter().any(|request| request.commit == event.commit && request.is_draft);
-            let is_right = match statuses.get(SUMMARY) {
+            let is_right = match statuses.get(&self.forge.summary_for(event)) {
                 Some(CommitState::Running) => false,
                 _ if !has_summary || selected.is_empty() => true,
                 Some(CommitState::Succeeded) => self.find_unpassed(event).is_none(),

@@ -10,7 +10,6 @@ use std::task::{Context, Poll, Waker};
 use tenon_checks::*;
 use tenon_forge::{
     CommitState, Delivery, Event, EventKind, Forge, PullRequest, PullRequestList, Repository,
-    compare_refs,
 };
 
 use crate::forge::{ModelForge, PREFIX, Random, Trigger};
@@ -22,6 +21,8 @@ pub enum Bug {
     TrustsLateWebhooks,
     SendsEachStatusOnce,
     ForgetsReruns,
+    SharesSummaryBetweenTargets,
+    TrustsPreviousCommitOfWebhook,
 }
 
 #[derive(Clone, Debug)]
@@ -50,8 +51,8 @@ pub struct World {
     keys: BTreeMap<String, usize>,
     delivery_ids: BTreeSet<String>,
     waiting: VecDeque<Delivery>,
-    snapshot: BTreeMap<String, String>,
-    /// The commits to examine. Only this is lost with the leader.
+    comparison: Comparison,
+    /// The commits to examine. Only they and the comparison are lost with the leader.
     due: BTreeSet<String>,
 }
 
@@ -66,12 +67,14 @@ impl World {
         self.add_delivery(Delivery { id, events: vec![event], ..Delivery::default() });
     }
 
-    fn add_delivery(&mut self, delivery: Delivery) {
-        if self.delivery_ids.insert(delivery.id.clone()) {
+    fn add_delivery(&mut self, delivery: Delivery) -> bool {
+        let is_new = self.delivery_ids.insert(delivery.id.clone());
+        if is_new {
             self.note(&format!("received {}", delivery.id), &delivery.events[0]);
             self.due.insert(delivery.events[0].commit.clone());
             self.waiting.push_back(delivery);
         }
+        is_new
     }
 
     pub fn note(&mut self, what: &str, event: &Event) {
@@ -142,7 +145,7 @@ impl Store for Cluster {
     }
 
     fn now_ms(&self) -> i64 {
-        self.world.borrow().forge.time as i64 * 60_000
+        (self.world.borrow().forge.time as i64 + 1) * 60_000
     }
 
     async fn read<T: Record>(&self, name: &str) -> Result<Option<(T, u64)>, ()> {
@@ -259,6 +262,39 @@ impl StatusHost for Cluster {
     }
 }
 
+impl ComparisonHost for Cluster {
+    type Error = ();
+
+    async fn list_refs(&self) -> Result<Option<BTreeMap<String, String>>, ()> {
+        let branches = self.world.borrow().forge.branches.clone();
+        pause().await;
+        if self.world.borrow_mut().api_fails() { Err(()) } else { Ok(Some(branches)) }
+    }
+
+    async fn list_requests(&self, _: bool) -> Option<PullRequestList> {
+        let open = {
+            let forge = &self.world.borrow().forge;
+            forge.open_requests().map(|(index, _)| forge.describe(index)).collect()
+        };
+        pause().await;
+        (!self.world.borrow_mut().api_fails())
+            .then_some(PullRequestList { open, is_complete: true })
+    }
+
+    fn grace_period_ms(&self, _: &Event) -> Option<i64> {
+        Some(0)
+    }
+
+    fn has_waiting_event(&self, event: &Event) -> bool {
+        self.world.borrow().waiting.iter().any(|delivery| delivery.events[0].has_same_source(event))
+    }
+
+    async fn add_delivery(&self, delivery: Delivery) -> Result<bool, ()> {
+        pause().await;
+        Ok(self.world.borrow_mut().add_delivery(delivery))
+    }
+}
+
 pub type Task<'a> = Pin<Box<dyn Future<Output = ()> + 'a>>;
 
 impl Cluster {
@@ -275,6 +311,7 @@ impl Cluster {
         let unsettled = complete(self.list(if_unsettled)).unwrap();
         let world = &mut *self.world.borrow_mut();
         world.log.push("a new leader begins".to_owned());
+        world.comparison = Comparison::default();
         let waiting = world.waiting.iter().map(|delivery| &delivery.events[0]);
         let reruns = world.runs.iter().filter(|run| run.rerun_of.is_some()).map(|run| &run.event);
         let commits = waiting.chain(reruns).map(|event| event.commit.clone());
@@ -298,11 +335,7 @@ impl Cluster {
         match event.kind {
             EventKind::Closed if is_open == Some(true) => return Ok(()),
             EventKind::Deleted if head_of(&event.target_branch).is_some() => return Ok(()),
-            EventKind::Closed => return close(self, &event).await,
-            EventKind::Deleted => {
-                self.world.borrow_mut().snapshot.remove(&event.target_branch);
-                return close(self, &event).await;
-            }
+            EventKind::Closed | EventKind::Deleted => return close(self, &event).await,
             _ => pause().await,
         }
         let age = match head_of(&event.source_branch).filter(|_| is_open != Some(false)) {
@@ -314,6 +347,17 @@ impl Cluster {
             || head_of("main").as_ref() == Some(&event.commit);
         selection.main_branch = is_on_main.then(|| "main".to_owned());
         selection.targets_main = event.target_branch == "main";
+        selection.target_rule = event.other_target().map(|target| {
+            let world = self.world.borrow();
+            match target {
+                _ if world.bug == Some(Bug::SharesSummaryBetweenTargets) => {
+                    TargetRule::CommonSummary
+                }
+                "release" if world.forge.has_old_rule => TargetRule::CommonSummary,
+                "release" => TargetRule::OwnSummary,
+                _ => TargetRule::NoSummary,
+            }
+        });
         if !event.is_own_code() {
             selection.coverage =
                 Coverage::Unapproved(Verdict::new(CommitState::Held, "needs an approval"));
@@ -329,6 +373,9 @@ impl Cluster {
                 .any(|(_, on)| matches!(on, Trigger::SkippedFor(_)));
             forge.select(&event)
         };
+        if self.changes_api(&event) {
+            selected.push(("deploy", true));
+        }
         selected.retain(|(name, _)| event.named_run().is_none_or(|named| named == *name));
         selected.retain(|(name, _)| selection.find_equivalent_run(name).is_none());
         if event.selects_all() {
@@ -346,6 +393,15 @@ impl Cluster {
         selection.finish(self).await
     }
 
+    fn changes_api(&self, event: &Event) -> bool {
+        let World { forge, bug, .. } = &*self.world.borrow();
+        let processed =
+            event.processed.as_ref().filter(|_| *bug != Some(Bug::TrustsPreviousCommitOfWebhook));
+        event.number.is_none()
+            && event.target_branch == "main"
+            && forge.api_of(&event.commit) != forge.api_of(processed.unwrap_or(&event.before))
+    }
+
     /// Examines one commit that is due.
     pub async fn send_statuses(&self) {
         let commit = {
@@ -359,25 +415,19 @@ impl Cluster {
         }
     }
 
-    pub async fn poll_forge(&self, scope: PollScope) {
-        let (list, branches) = {
-            let forge = &self.world.borrow().forge;
-            let open = forge.open_requests().map(|(index, _)| forge.describe(index)).collect();
-            (PullRequestList { open, is_complete: true }, forge.branches.clone())
-        };
-        let earlier = self.world.borrow().snapshot.clone();
-        let mut missed = find_missed_requests(self, &list, scope).await.unwrap();
-        missed.extend(find_missed_pushes(self, &branches, scope).await.unwrap());
-        let mut world = self.world.borrow_mut();
-        if world.snapshot == earlier {
-            world.snapshot.clone_from(&branches);
+    pub async fn poll_forge(&self) {
+        let previous = self.world.borrow().comparison.clone();
+        if let Ok(comparison) = compare(self, self, &previous, false).await {
+            self.world.borrow_mut().comparison = comparison;
         }
-        for push in
-            compare_refs(&earlier, &branches).into_iter().filter(|_| scope == PollScope::All)
-        {
-            world.receive((push, 0));
-        }
-        missed.into_iter().for_each(|delivery| world.add_delivery(delivery));
+    }
+
+    /// Makes the first comparison. The webhooks from before are never sent.
+    pub fn connect(&self) {
+        complete(self.poll_forge());
+        let forge = &mut self.world.borrow_mut().forge;
+        forge.webhooks.clear();
+        forge.first_branches = forge.branches.clone();
     }
 
     /// Delivers all webhooks, and works until nothing is left to do.

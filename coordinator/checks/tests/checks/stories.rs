@@ -1,7 +1,7 @@
 //! Single situations, with the exact statuses that they lead to.
 
 use tenon_checks::{
-    CommitChecks, PollScope, Store, await_new_targets, find_requests_to, import_reports, prune,
+    CommitChecks, Store, await_new_targets, find_requests_to, import_reports, prune,
 };
 use tenon_forge::CommitState::{self, Failed, Running, Succeeded};
 use tenon_forge::{Delivery, Forge, Stage, StatusReport};
@@ -39,8 +39,8 @@ impl Story {
         self.cluster.settle();
     }
 
-    fn poll(&self, scope: PollScope) {
-        complete(self.cluster.poll_forge(scope));
+    fn poll(&self) {
+        complete(self.cluster.poll_forge());
         self.cluster.settle();
     }
 
@@ -79,7 +79,7 @@ fn a_new_target_replaces_the_checks_and_ignores_reruns_for_the_old_one() {
     story.act(|forge| forge.change(0, |request| request.event.target_branch = "main".into()));
     story.cluster.world.borrow_mut().rerun(0);
     story.cluster.settle();
-    story.shows("all checks: Running, ci: Running, old: Succeeded");
+    story.shows("all checks: Running, all checks (parent): Succeeded, ci: Running, old: Succeeded");
 }
 
 #[test]
@@ -107,7 +107,7 @@ fn one_named_check_does_not_stand_for_a_lost_webhook() {
     story.act(|forge| forge.comment(0, "lint"));
     story.end(0, Succeeded);
     story.shows("all checks: Running, lint: Succeeded");
-    story.poll(PollScope::Awaited);
+    story.poll();
     story.shows("all checks: Running, lint: Succeeded, test: Running");
 }
 
@@ -120,21 +120,37 @@ fn a_pull_request_from_the_main_branch_needs_its_own_checks() {
     story.shows("all checks: Succeeded, ci: Succeeded, ci (branch topic): Failed");
     story.act(|forge| forge.open("main", "production", false));
     story.end(2, Failed);
-    story.shows("all checks: Failed, ci: Failed, ci (branch topic): Failed");
+    story.shows(
+"all checks: Succeeded, all checks (production): Failed, ci: Failed, ci (branch topic): Failed");
 }
 
 #[test]
-fn the_first_poll_starts_no_old_pull_request() {
-    let story = Story::new(&[("ci", Request("main")), ("ci", Request("release"))]);
+fn the_first_comparison_starts_the_checks_of_open_pull_requests() {
+    let story = Story::new(&[("ci", Request("main"))]);
     story.act_without_webhook(|forge| forge.open("topic", "main", false));
-    story.poll(PollScope::Baseline);
-    story.poll(PollScope::All);
-    story.shows("");
-    story.act_without_webhook(|forge| {
-        forge.change(0, |request| request.event.target_branch = "release".into());
-    });
-    story.poll(PollScope::All);
+    story.poll();
     story.shows("all checks: Running, ci: Running");
+}
+
+#[test]
+fn only_a_branch_that_requires_it_gets_the_summary_of_the_main_branch() {
+    for (has_old_rule, expected) in [
+        (false, "all checks (release): Succeeded, ci: Succeeded"),
+        (true, "all checks: Succeeded, all checks (release): Succeeded, ci: Succeeded"),
+    ] {
+        let story = Story::new(&[("ci", SkippedFor("release"))]);
+        story.act(|forge| forge.has_old_rule = has_old_rule);
+        story.act(|forge| forge.open("topic", "release", false));
+        story.shows(expected);
+    }
+}
+
+#[test]
+fn a_required_summary_of_an_earlier_target_never_turns_green() {
+    let story = Story::new(&[("ci", Request("main")), ("ci", SkippedFor("parent"))]);
+    story.act(|forge| forge.open("topic", "main", false));
+    story.act(|forge| forge.change(0, |request| request.event.target_branch = "parent".into()));
+    story.shows("all checks: Cancelled, all checks (parent): Succeeded, ci: Succeeded");
 }
 
 #[test]
@@ -160,8 +176,7 @@ fn an_upgrade_continues_unfinished_statuses_and_adds_summaries_to_open_pull_requ
         complete(import_reports(&story.cluster, &delivery)).unwrap();
         story.cluster.settle();
         story.shows(if at_once { "all checks: Failed, ci: Failed" } else { "" });
-        story.poll(PollScope::Baseline);
-        story.poll(PollScope::All);
+        story.poll();
         story.shows("all checks: Failed, ci: Failed");
 
         story.cluster.world.borrow_mut().rerun(0);
@@ -200,15 +215,18 @@ fn a_stacked_pull_request_is_pending_as_soon_as_its_target_is_deleted() {
     let requests = complete(find_requests_to(&story.cluster, "parent")).unwrap();
     complete(await_new_targets(&story.cluster, &requests)).unwrap();
     story.cluster.settle();
-    story.shows("all checks: Running, ci: Succeeded");
-    story.poll(PollScope::Awaited);
-    story.shows("all checks: Running, ci: Running");
+    story.shows("all checks (parent): Running, ci: Succeeded");
+    story.poll();
+    story.shows("all checks: Running, all checks (parent): Succeeded, ci: Running");
 }
 
 #[test]
 fn an_unapproved_pull_request_to_the_main_branch_cannot_use_the_checks_of_another_target() {
     for (first_target, expected) in [
-        ("docs", "Pipelines as Code CI: Held, all checks: Held, ci: Succeeded"),
+        (
+            "docs",
+            "Pipelines as Code CI: Held, all checks: Held, all checks (docs): Succeeded, ci: Succeeded",
+        ),
         ("main", "all checks: Succeeded, ci: Succeeded"),
     ] {
         let story = Story::new(&[("ci", SkippedFor(first_target))]);

@@ -11,11 +11,11 @@ use tenon_service::StepError;
 use tenon_tekton::load::Source;
 use tokio::sync::OnceCell;
 
-use super::branches::parse_ls_remote;
 use super::git_commands::{
     MAX_OUTPUT_BYTES, find_exceeded_limit, git_error, run_git, run_required, run_with_credentials,
 };
 use super::outcome::shorten;
+use super::remote_refs::parse_ls_remote;
 use crate::GitService;
 
 /// The maximum number of YAML files below `.tekton/`.
@@ -406,16 +406,11 @@ impl Checkout {
     }
 
     /// Returns the files that the event has changed. For a pull request, these are the changes
-    /// since the merge base. For a push, they are the changes since the previous commit of the
-    /// branch. The result has the format of `git diff --name-status -z`.
+    /// since the merge base. For a push, they are the changes since the last processed commit of
+    /// the branch. The result has the format of `git diff --name-status -z`.
     pub async fn find_changed_files(&self, event: &Event) -> Result<String, StepError> {
         let base = match event.kind {
-            EventKind::Push => match self.fetch_previous_commit(&event.before).await? {
-                None if !event.full_ref().starts_with("refs/tags/") => {
-                    self.find_branch_point().await?
-                }
-                previous => previous,
-            },
+            EventKind::Push => self.find_base_of_push(event).await?,
             _ => self.find_merge_base(&to_full_ref(&event.target_branch)).await?,
         };
         let base = match base {
@@ -429,7 +424,7 @@ impl Checkout {
                     Some(parent) => parent,
                     // The first commit of a repository has no parent. It is compared with an empty
                     // tree.
-                    None => self.run_required(&["hash-object", "-t", "tree", "/dev/null"]).await?,
+                    None => self.empty_tree().await?,
                 }
             }
         };
@@ -467,12 +462,42 @@ impl Checkout {
         fetch(depth, self.source.0, &[&self.source.1])
     }
 
-    async fn fetch_previous_commit(&self, commit: &str) -> Result<Option<String>, StepError> {
-        if commit.bytes().all(|byte| byte == b'0') {
+    async fn empty_tree(&self) -> Result<String, StepError> {
+        self.run_required(&["hash-object", "-t", "tree", "/dev/null"]).await
+    }
+
+    /// Returns the commit or tree with which a push is compared, or `None` for a new tag, or for a new
+    /// branch without commits of its own.
+    async fn find_base_of_push(&self, event: &Event) -> Result<Option<String>, StepError> {
+        let exists = |commit: &str| commit.bytes().any(|byte| byte != b'0');
+        let previous = event.processed.as_ref().unwrap_or(&event.before);
+        if exists(previous) && self.fetch_previous_commit(previous).await? {
+            return Ok(Some(previous.clone()));
+        }
+        if event.full_ref().starts_with("refs/tags/") {
             return Ok(None);
         }
-        let is_there = self.try_run(&fetch("--depth=1", ORIGIN, &[commit])).await?.is_some();
-        Ok(is_there.then(|| commit.to_owned()))
+        match self.find_branch_point().await? {
+            // The branch has earlier commits, and nothing shows which of their files were tested.
+            None if exists(previous) || exists(&event.before) => self.empty_tree().await.map(Some),
+            branch_point => Ok(branch_point),
+        }
+    }
+
+    /// Returns `false` if the server does not have the commit anymore, for example after a force push.
+    async fn fetch_previous_commit(&self, commit: &str) -> Result<bool, StepError> {
+        let args = fetch("--depth=1", ORIGIN, &[commit]);
+        let output = run_git(&self.git, self.dir.path(), &args, "").await?;
+        if output.status.success() {
+            return Ok(true);
+        }
+        if !output.has_no_revision() {
+            return Err(git_error(&self.git, &output));
+        }
+        // Some servers send only the commits to which a ref points, with their history.
+        self.try_run(&self.refetch_args(FETCH_DEPTHS[0])).await?;
+        let history = self.run_required(&["rev-list", &self.commit]).await?;
+        Ok(history.lines().any(|ancestor| ancestor == commit))
     }
 
     /// Returns the commit at which a new branch leaves the default branch, or `None` if the new

@@ -104,9 +104,14 @@ impl CheckStore<'_> {
         }
         let Status { name, place, verdict, .. } = status;
         let base = self.worker.handle.cluster.public_url();
-        let page = match &*verdict.page {
-            "" => format!("{base}/repositories/{}", repository.name),
-            path => format!("{base}{path}"),
+        let of_repository = format!("{base}/repositories/{}", repository.name);
+        let page = match (&*verdict.page, place.request) {
+            (_, Some(number)) if status.is_summary => {
+                format!("{of_repository}/pulls/{number}?commit={commit}")
+            }
+            _ if status.is_summary => format!("{of_repository}/commits/{commit}"),
+            ("", _) => of_repository,
+            (path, _) => format!("{base}{path}"),
         };
         // A check run that may be completed cannot become unfinished again.
         let updated = previous.filter(|previous| previous.state.is_some() || verdict.is_final());

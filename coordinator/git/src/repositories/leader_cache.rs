@@ -11,8 +11,8 @@ use tenon_service::blocking;
 use tenon_service::object_keys::{DELIVERY, REPOSITORY, deliveries_in, delivery_key};
 
 use super::backlog::Backlog;
-use super::branches::ComparisonSchedule;
 use super::changed_runs::KnownRuns;
+use super::comparison_schedule::ComparisonSchedule;
 use super::deliveries::stored_size;
 use super::organisations::{CONNECTION, CONNECTION_STATE, TrackedConnection};
 use super::status_queue::StatusQueue;
@@ -28,9 +28,6 @@ pub(super) struct LeaderCache {
     pub open: BTreeMap<(String, String), OpenDelivery>,
     /// The repositories whose stored deliveries must be examined, even if none is waiting.
     pub needs_cleanup: BTreeSet<String>,
-    /// The schedule for polling each repository's branches. Polling detects pushes that no webhook
-    /// reported.
-    pub schedules: BTreeMap<String, Option<ComparisonSchedule>>,
     pub known_runs: KnownRuns,
     pub state: Arc<Mutex<WorkerState>>,
 }
@@ -119,7 +116,16 @@ impl RepositoryWorker {
             }
             all.insert(name, Arc::new(repository));
         }
-        lock(&self.state).queues.retain(|name, _| all.contains_key(name));
+        let mut state = lock(&self.state);
+        state.queues.retain(|name, _| all.contains_key(name));
+        state.schedules.retain(|name, _| {
+            let registration = |repository: &Arc<Repository>| repository.registration();
+            all.get(name).map(registration) == cache.repositories.get(name).map(registration)
+        });
+        for (name, repository) in &all {
+            let create = || ComparisonSchedule::new(repository, all.len());
+            state.schedules.entry(name.clone()).or_insert_with(create).apply_settings(repository);
+        }
         cache.open.retain(|(name, _), _| all.contains_key(name));
         cache.repositories = all;
         Ok(())
@@ -155,6 +161,11 @@ impl RepositoryWorker {
         cache.open.remove(&key);
         let Some(delivery) = delivery else { return Ok(()) };
         if delivery.stage == Stage::Waiting {
+            if !delivery.is_from_comparison()
+                && let Some(schedule) = lock(&self.state).schedules.get_mut(name)
+            {
+                schedule.notice_webhook();
+            }
             let open = OpenDelivery {
                 received_ms: delivery.received_ms,
                 next_ms: delivery.next_ms,

@@ -14,7 +14,6 @@ mod annotation_event;
 mod annotation_files;
 mod attempts;
 mod backlog;
-mod branches;
 mod changed_runs;
 mod check;
 mod check_details;
@@ -24,6 +23,8 @@ mod checkout;
 mod comment_text;
 mod commit_parser;
 mod commit_statuses;
+mod comparison;
+mod comparison_schedule;
 mod connections;
 pub(crate) mod deliveries;
 mod existing_runs;
@@ -37,7 +38,7 @@ pub mod keys;
 mod leader_cache;
 pub mod limited_secrets;
 mod manual_start;
-mod missed_events;
+mod moved_tags;
 pub mod organisations;
 mod outcome;
 mod outdated_runs;
@@ -47,6 +48,7 @@ mod pipeline_params;
 mod process_event;
 mod pull_request_text;
 mod registration;
+mod remote_refs;
 mod reviews;
 mod run_metadata;
 mod run_repository;
@@ -63,6 +65,7 @@ mod status_worker;
 mod submit;
 mod suggested_pipeline;
 mod superseded_runs;
+mod target_rules;
 #[cfg(test)]
 mod tests;
 pub(crate) mod tokens;
@@ -83,7 +86,6 @@ pub(crate) mod jobs {
 }
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -102,9 +104,9 @@ use tenon_webclient::{Client, Options};
 use tokio::time::Instant;
 
 pub use self::activity::describe_starter;
-use self::branches::ComparisonSchedule;
 pub use self::check::{Inspection, InspectionOptions, repository_command};
 pub use self::check_store::{CheckRecords, StatusRejection};
+use self::comparison_schedule::{ComparisonSchedule, Listing, MIN_LIST_INTERVAL};
 use self::leader_cache::LeaderCache;
 pub use self::manual_start::{RepositoryRevision, StartRequest};
 pub use self::registration::ARRIVED_BEFORE_MOVE;
@@ -129,8 +131,7 @@ pub(crate) fn change_deadline() -> Instant {
 enum Work {
     StartRuns,
     SendStatuses,
-    CompareBranches,
-    FindAwaitedRequests,
+    CompareWithForge,
     /// The work for a connection, under its name.
     ListOrganisation,
 }
@@ -141,11 +142,7 @@ struct WorkerState {
     busy: BTreeSet<(String, Work)>,
     /// The commits of each repository whose statuses must be examined.
     queues: BTreeMap<String, StatusQueue>,
-    /// The time of each repository's latest comparison of pull requests, and the ETag of a list that
-    /// had no differences.
-    listed_requests: BTreeMap<String, (Instant, Option<String>)>,
-    /// The number of consecutive failures to read the branches of each repository.
-    failed_comparisons: BTreeMap<String, u32>,
+    schedules: BTreeMap<String, ComparisonSchedule>,
 }
 
 /// Marks a type of work as running for a repository, until this value is dropped.
@@ -169,8 +166,6 @@ fn lock(state: &Mutex<WorkerState>) -> MutexGuard<'_, WorkerState> {
 struct RepositoryWorker {
     handle: GitService,
     client: Client,
-    /// The directory for fetched commits.
-    checkout_dir: PathBuf,
     state: Arc<Mutex<WorkerState>>,
     slots: Arc<WorkerSlots>,
     /// A random number that identifies this process in the deliveries that it begins.
@@ -221,7 +216,6 @@ impl GitService {
                 let worker = RepositoryWorker {
                     handle: self.clone(),
                     client: client.clone(),
-                    checkout_dir: self.checkout_dir(),
                     state: Arc::clone(&cache.state),
                     slots: Arc::clone(&slots),
                     process_id,
@@ -271,37 +265,51 @@ impl RepositoryWorker {
                     (self.for_repository(repository)?, Arc::clone(repository));
                 self.spawn(guard, async move { worker.send_statuses(&repository).await });
             }
-            if self
-                .with_queue(name, |queue| queue.awaited.values().any(|due| *due <= Instant::now()))
-                && let Some(guard) = self.begin_work(name, Work::FindAwaitedRequests)
-            {
-                let (worker, repository) =
-                    (self.for_repository(repository)?, Arc::clone(repository));
-                self.spawn(guard, async move { worker.find_awaited_requests(&repository).await });
-            }
-            let connection = cache.connection_of(repository);
-            let is_paused = connection.is_some_and(|connection| connection.pause.is_active());
-            let activity = connection.and_then(|one| one.activity_of(repository)).cloned();
-            let failures = lock(&self.state).failed_comparisons.get(name).copied();
-            let schedule = cache.schedules.entry(name.clone()).or_default();
-            if !needs_import
-                && !is_paused
-                && ComparisonSchedule::is_due(schedule, repository)
-                && let Some(schedule) = schedule
-                && (failures.is_some() || !schedule.is_resting(activity.as_ref()))
-                && let Some(guard) = self.begin_work(name, Work::CompareBranches)
-            {
-                schedule.advance(failures.unwrap_or_default());
-                schedule.rest(name, activity);
-                let (worker, repository) =
-                    (self.for_repository(repository)?, Arc::clone(repository));
-                self.spawn(guard, async move { worker.compare_branches(&repository).await });
-            }
         }
         if cache.repositories.is_empty() {
             return Ok(());
         }
+        self.start_due_comparisons(cache)?;
         self.mark_full_backlogs(cache).await
+    }
+
+    fn start_due_comparisons(&self, cache: &LeaderCache) -> Result<()> {
+        let now = Instant::now();
+        let connection_name = |repository| Some(cache.connection_of(repository)?.name());
+        let mut busy_members = BTreeMap::<Option<&str>, u32>::new();
+        for (name, schedule) in &lock(&self.state).schedules {
+            if let Some(repository) = cache.repositories.get(name) {
+                *busy_members.entry(connection_name(repository)).or_default() +=
+                    u32::from(schedule.has_open_requests());
+            }
+        }
+        for (name, repository) in &cache.repositories {
+            let connection = cache.connection_of(repository);
+            let (needs_import, is_urgent) =
+                self.with_queue(name, |queue| (queue.needs_import, queue.has_overdue_request()));
+            if needs_import || connection.is_some_and(|connection| connection.pause.is_active()) {
+                continue;
+            }
+            let busy_members = busy_members.get(&connection_name(repository)).copied().unwrap_or(0);
+            let activity = connection.and_then(|connection| connection.activity_of(repository));
+            let listing = activity.map(|activity| Listing { activity, busy_members });
+            let is_due = |schedule: &ComparisonSchedule| is_urgent || schedule.is_due(listing, now);
+            let is_due = lock(&self.state).schedules.get(name).is_some_and(is_due);
+            let guard = is_due.then(|| self.begin_work(name, Work::CompareWithForge));
+            let Some(guard) = guard.flatten() else { continue };
+            if is_urgent {
+                self.with_queue(name, |queue| queue.postpone_overdue_requests(MIN_LIST_INTERVAL));
+            }
+            let begin = |schedule: &mut ComparisonSchedule| {
+                schedule.begin(repository, listing, is_urgent, now)
+            };
+            let Some(start) = lock(&self.state).schedules.get_mut(name).map(begin) else {
+                continue;
+            };
+            let (worker, repository) = (self.for_repository(repository)?, Arc::clone(repository));
+            self.spawn(guard, async move { worker.compare_with_forge(&repository, start).await });
+        }
+        Ok(())
     }
 
     /// Returns a worker whose client only reaches the servers that a repository may use.

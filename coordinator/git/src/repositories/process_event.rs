@@ -31,6 +31,7 @@ use super::source_head::SourceHead;
 use super::start_errors::FailedEvent;
 use super::start_runs::{FetchedEvent, NO_PIPELINE_FILES};
 use super::submit::repository_urls;
+use super::target_rules::read_target_rule;
 use super::verified_origin::is_main_branch;
 
 /// The message for an event that starts no runs because of its commit message.
@@ -155,7 +156,9 @@ impl RepositoryWorker {
             Some(false) => CommitAge::ReplacedBy(String::new()),
             _ => head.age(event, known.as_ref().map(|known| &known.event)),
         };
+        let target_rule = read_target_rule(store, event, head.main_branch()).await?;
         outcome.selection = Selection::begin(store, &delivery.id, event, age).await?;
+        outcome.selection.target_rule = target_rule;
         outcome.selection.forge = delivery.forge;
         outcome.selection.is_admitted = is_admitted;
         locate_on_main_branch(&mut outcome.selection, event, &head, checkout).await?;
@@ -209,14 +212,13 @@ impl RepositoryWorker {
         }
         let requests = find_requests_to(store, &event.target_branch).await?;
         if head.is_none() && requests.is_empty()
-            || self.has_ref(repository, &event.target_branch).await?
+            || self.handle.read_ref(repository, &event.target_branch).await?.is_some()
         {
             return Ok(());
         }
         await_new_targets(store, &requests).await?;
         let due = requests.into_iter().map(|request| (request.commit, Instant::now()));
         store.with_queue(|queue| queue.awaited.extend(due));
-        self.remove_from_snapshot(repository, &event.target_branch).await?;
         close(store, event).await
     }
 

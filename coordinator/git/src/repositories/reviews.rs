@@ -12,7 +12,6 @@ use tenon_forge::{
 };
 use tenon_service::{ObjectChange, StepError, stored};
 
-use super::branches::parse_ls_remote;
 use super::checkout::Checkout;
 use super::forge_requests::find_missing_permission;
 use super::keys::{
@@ -20,6 +19,7 @@ use super::keys::{
     repository_scope,
 };
 use super::outcome::DeliveryOutcome;
+use super::remote_refs::parse_ls_remote;
 use super::{RepositoryWorker, change_deadline};
 use crate::GitService;
 

@@ -99,6 +99,16 @@ impl StatusQueue {
             .any(|waiting| waiting.has_same_source(event) && !waiting.target_branch.is_empty())
     }
 
+    /// Returns whether the webhook of a pull request should have arrived by now.
+    pub fn has_overdue_request(&self) -> bool {
+        self.awaited.values().any(|due| *due <= Instant::now())
+    }
+
+    pub fn postpone_overdue_requests(&mut self, delay: Duration) {
+        let now = Instant::now();
+        self.awaited.values_mut().filter(|due| **due <= now).for_each(|due| *due = now + delay);
+    }
+
     pub fn add_rerun(&mut self, commit: String, rerun: Rerun) {
         self.push_urgent(&commit);
         if self.reruns.len() >= MAX_RERUNS {

@@ -2,6 +2,7 @@
 
 use std::ops::ControlFlow;
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -43,12 +44,13 @@ use crate::{GitService, GitState};
 /// The commands that arrive within this time become one entry of the log, as on a busy leader.
 const BATCH_TIME: Duration = Duration::from_millis(1);
 
-/// One coordinator, which always considers itself the leader.
+/// One coordinator, which considers itself the leader until it is stopped.
 #[derive(Clone)]
 pub struct MemoryCluster {
     log: Arc<Log>,
     git: GitState,
     data_dir: Arc<TempDir>,
+    is_stopped: Arc<AtomicBool>,
 }
 
 /// What all coordinators of the cluster share.
@@ -84,13 +86,19 @@ impl MemoryCluster {
             parsers: ParserPool::new(None, git.parser_jobs().to_vec()),
             metrics: Metrics::new(),
         });
-        MemoryCluster { log, git, data_dir: Arc::new(TempDir::new().unwrap()) }
+        let data_dir = Arc::new(TempDir::new().unwrap());
+        MemoryCluster { log, git, data_dir, is_stopped: Arc::default() }
     }
 
     /// Returns another coordinator, like a previous leader that has not noticed the election.
     pub fn add_leader(&self) -> MemoryCluster {
         let data_dir = Arc::new(TempDir::new().unwrap());
-        MemoryCluster { log: Arc::clone(&self.log), git: GitState::default(), data_dir }
+        let (log, git) = (Arc::clone(&self.log), GitState::default());
+        MemoryCluster { log, git, data_dir, is_stopped: Arc::default() }
+    }
+
+    pub fn stop(&self) {
+        self.is_stopped.store(true, Ordering::SeqCst);
     }
 
     pub fn git(&self) -> GitService {
@@ -167,11 +175,11 @@ impl Cluster for MemoryCluster {
     async fn wait_until_member(&self) {}
 
     fn is_running(&self) -> bool {
-        true
+        !self.is_stopped.load(Ordering::SeqCst)
     }
 
     fn is_leader(&self) -> bool {
-        true
+        self.is_running()
     }
 
     async fn time(&self) -> Result<Time> {

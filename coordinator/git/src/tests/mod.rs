@@ -2,6 +2,8 @@
 //! nodes are in `coordinator/node/tests`.
 
 mod cluster;
+mod gitea;
+mod histories;
 mod polling;
 mod repository;
 mod schedules;

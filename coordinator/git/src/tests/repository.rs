@@ -22,7 +22,7 @@ impl Repository {
         repository
     }
 
-    fn path(&self) -> PathBuf {
+    pub fn path(&self) -> PathBuf {
         self.dir.path().join("team/app")
     }
 

@@ -55,6 +55,10 @@ impl LeaderCache {
 }
 
 impl TrackedConnection {
+    pub fn name(&self) -> &str {
+        &self.settings.name
+    }
+
     /// Returns a repository's activity according to the latest listing. Returns `None` if the
     /// repository is not listed, or has its own polling interval.
     pub fn activity_of(&self, repository: &Repository) -> Option<&Activity> {
