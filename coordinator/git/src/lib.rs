@@ -22,6 +22,7 @@ use tenon_service::namespace_slots::new_slots;
 use tenon_service::{Cluster, ClusterState, ReadState};
 
 use crate::listeners::ListenerIndex;
+use crate::repositories::file_cache::FileCache;
 use crate::repositories::tokens::TokenCache;
 
 /// The caches and limits of one coordinator. Clones share them.
@@ -31,6 +32,7 @@ pub struct GitState(Arc<Shared>);
 struct Shared {
     listeners: ListenerIndex,
     forge_tokens: TokenCache,
+    pipeline_files: FileCache,
     /// Limits the commits that are read for requests and schedules at the same time.
     fetch_slots: Pool<String>,
     /// Limits the webhook deliveries with large pipeline files that are in memory at the same time.
@@ -42,6 +44,7 @@ impl Default for GitState {
         GitState(Arc::new(Shared {
             listeners: ListenerIndex::default(),
             forge_tokens: TokenCache::default(),
+            pipeline_files: FileCache::default(),
             fetch_slots: new_slots(),
             delivery_slots: new_slots(),
         }))

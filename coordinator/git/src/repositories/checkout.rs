@@ -11,6 +11,7 @@ use tenon_service::StepError;
 use tenon_tekton::load::Source;
 use tokio::sync::OnceCell;
 
+use super::file_cache::FileCache;
 use super::git_commands::{
     MAX_OUTPUT_BYTES, find_exceeded_limit, git_error, run_git, run_required, run_with_credentials,
 };
@@ -34,9 +35,12 @@ const ORIGIN: &str = "origin";
 const FORK: &str = "fork";
 
 /// The paths and object IDs of the YAML files below `.tekton/`.
-pub struct PipelineFiles {
+struct PipelineFiles {
     names: Vec<String>,
     ids: Vec<String>,
+    cache_key: String,
+    /// The files, if another commit with the same ones was read recently.
+    cached: Option<Vec<Source>>,
 }
 
 /// A fetched commit in a temporary directory, which is deleted when this value is dropped.
@@ -48,6 +52,7 @@ pub struct Checkout {
     source: (&'static str, String),
     listed_bytes: AtomicUsize,
     pipeline_files: OnceCell<PipelineFiles>,
+    file_cache: FileCache,
     /// The complete commit ID.
     pub commit: String,
     /// The first line of the commit message.
@@ -149,7 +154,7 @@ impl Checkout {
                 settings.map(|(key, value)| (format!("remote.{FORK}.{key}"), value.to_owned()));
             git.settings.extend(settings);
         }
-        run_required(&git, dir.path(), &["init", "--quiet", "--bare", "."]).await?;
+        run_required(&git, dir.path(), &["init", "--quiet", "--bare", "--template=", "."]).await?;
         if revision.commit.len() == 64 {
             switch_to_sha256(&git, &dir).await?;
         }
@@ -170,9 +175,6 @@ impl Checkout {
                 last = Some(output);
                 continue;
             }
-            // For an annotated tag, some forges send the ID of the tag object instead of the commit
-            // ID.
-            let itself = run_required(&git, dir.path(), &["rev-parse", "FETCH_HEAD"]).await?;
             let about =
                 ["log", "-1", "--format=%H%x00%s%x00%an%x00%ct%x00%B", "FETCH_HEAD^{commit}"];
             let about = run_required(&git, dir.path(), &about).await?;
@@ -182,14 +184,19 @@ impl Checkout {
                 (next(), shorten(&next()), shorten(&next()), next(), next());
             let time = seconds.parse().ok().map(|seconds: i64| Time(seconds.saturating_mul(1000)));
             let time = time.filter(|time| time.clamp_to_valid() == *time);
-            // The branch may have changed since the event. In this case, the next name is tried.
-            if commit.starts_with(&revision.commit) || itself.starts_with(&revision.commit) {
+            // For an annotated tag, some forges send the ID of the tag object instead of the commit
+            // ID. If the branch has changed since the event, the next name is tried.
+            let itself = ["rev-parse", "FETCH_HEAD"];
+            if commit.starts_with(&revision.commit)
+                || run_required(&git, dir.path(), &itself).await?.starts_with(&revision.commit)
+            {
                 return Ok(Checkout {
                     git,
                     dir,
                     source,
                     listed_bytes: AtomicUsize::new(0),
                     pipeline_files: OnceCell::new(),
+                    file_cache: handle.shared.pipeline_files.clone(),
                     commit,
                     title,
                     author,
@@ -288,18 +295,22 @@ impl Checkout {
 
     /// Returns all YAML files below `.tekton/`.
     pub async fn read_pipeline_files(&self) -> Result<Vec<Source>, StepError> {
-        let PipelineFiles { names, ids } = self.fetch_pipeline_files().await?;
+        let PipelineFiles { names, ids, cache_key, cached } = self.fetch_pipeline_files().await?;
+        if let Some(sources) = cached {
+            return Ok(sources.clone());
+        }
         let mut sources = Vec::new();
         for (name, text) in names.iter().zip(self.read_files(ids).await?) {
             let text = text
                 .ok_or_else(|| StepError::Temporary(format!("git cannot read the file {name}")))?;
             sources.push(Source { name: name.clone(), text: text.into() });
         }
+        self.file_cache.insert(cache_key.clone(), &sources);
         Ok(sources)
     }
 
     /// Fetches the YAML files below `.tekton/`, unless an earlier call has done so.
-    pub async fn fetch_pipeline_files(&self) -> Result<&PipelineFiles, StepError> {
+    async fn fetch_pipeline_files(&self) -> Result<&PipelineFiles, StepError> {
         self.pipeline_files.get_or_try_init(|| self.list_and_fetch_pipeline_files()).await
     }
 
@@ -326,10 +337,13 @@ impl Checkout {
                 "the path of a YAML file in .tekton exceeds the limit of {MAX_PATH_BYTES} bytes"
             )));
         }
-        if !ids.is_empty() {
+        // A tree can name an object that its repository lacks, and must not get it from another one.
+        let cache_key = tenon_forge::hash(format!("{}\0{entries}", self.git.url).as_bytes());
+        let cached = self.file_cache.get(&cache_key);
+        if cached.is_none() && !ids.is_empty() {
             self.prefetch_files(&ids).await?;
         }
-        Ok(PipelineFiles { names, ids })
+        Ok(PipelineFiles { names, ids, cache_key, cached })
     }
 
     /// Fetches files by their object IDs in one request. Otherwise, Git sends a request for each
@@ -577,6 +591,7 @@ mod tests {
             source: (ORIGIN, "HEAD".to_owned()),
             listed_bytes: AtomicUsize::new(0),
             pipeline_files: OnceCell::new(),
+            file_cache: FileCache::default(),
             commit: "FETCH_HEAD".to_owned(),
             title: String::new(),
             author: String::new(),
@@ -607,6 +622,15 @@ mod tests {
         let found = checkout.find_changed_files(&event).await;
         assert!(matches!(found, Err(StepError::Permanent(why)) if why.contains("limit")));
         assert!(checkout.listed_bytes() >= MAX_OUTPUT_BYTES);
+    }
+
+    #[tokio::test]
+    async fn unchanged_pipeline_files_need_no_request() {
+        let (mut checkout, server) = check_out_many_files(true).await;
+        let first = checkout.read_pipeline_files().await.unwrap();
+        drop(server);
+        checkout.pipeline_files = OnceCell::new();
+        assert!(checkout.fetch_pipeline_files().await.unwrap().cached == Some(first));
     }
 
     #[tokio::test]

@@ -30,6 +30,7 @@ pub(crate) mod deliveries;
 mod existing_runs;
 mod expansion;
 pub(crate) mod failures;
+pub(crate) mod file_cache;
 mod forge_checks;
 mod forge_requests;
 mod fork_token;

@@ -20,6 +20,13 @@ use crate::GitService;
 #[derive(Default)]
 pub struct NewerCommitCache(Mutex<Option<(Time, NewerCommits)>>);
 
+impl NewerCommitCache {
+    /// `latest_at` is a time at which the commit is known to have been the latest one.
+    pub fn new(latest_at: Option<Time>) -> NewerCommitCache {
+        NewerCommitCache(Mutex::new(latest_at.map(|time| (time, NewerCommits::default()))))
+    }
+}
+
 #[derive(Default)]
 struct NewerCommits {
     /// Whether the event's commit is no longer the head.

@@ -124,7 +124,11 @@ impl RepositoryWorker {
             outcome.add_message(event, format!("cancelled {ended} runs with cancel-in-progress"));
             return Ok(());
         }
-        let checkout = &match self.fetch_commit(repository, delivery.forge, event).await? {
+        let (checkout, confirmed) = tokio::join!(
+            self.fetch_commit(repository, delivery.forge, event),
+            SourceHead::confirm_early(&self.handle, repository, event),
+        );
+        let checkout = &match checkout? {
             Ok(checkout) => checkout,
             Err(why) => {
                 outcome.add_message(event, why);
@@ -142,15 +146,10 @@ impl RepositoryWorker {
             event.first = find_first_delivery(delivery, event, &all);
         }
         let is_admitted = matches!(admission, Admission::Start(_));
-        let needs_files = is_admitted && event.is_own_code() && outcome.check_file_bytes().is_ok();
-        // The two requests to the Git server overlap. An error recurs when the files are read.
-        let fetch_files = async {
-            if needs_files {
-                let _ = checkout.fetch_pipeline_files().await;
-            }
+        let head = match confirmed {
+            Some(head) => head,
+            None => SourceHead::read(checkout, event).await?,
         };
-        let (head, ()) = tokio::join!(SourceHead::read(checkout, event), fetch_files);
-        let head = head?;
         let (known, _) = store.read::<Head>(&event.source_key()).await?.unzip();
         let age = match is_open {
             Some(false) => CommitAge::ReplacedBy(String::new()),
@@ -163,7 +162,9 @@ impl RepositoryWorker {
         outcome.selection.is_admitted = is_admitted;
         locate_on_main_branch(&mut outcome.selection, event, &head, checkout).await?;
         let (main_branch, current) = (head.main_branch(), current.as_ref());
-        let fetched = FetchedEvent { repository, delivery, event, checkout, main_branch, current };
+        let latest_at = head.confirmed_at(&checkout.commit);
+        let fetched =
+            FetchedEvent { repository, delivery, event, checkout, main_branch, latest_at, current };
         if self.apply_admission(fetched, admission, &history, outcome).await? {
             self.store_checks(store, fetched, outcome).await?;
         }

@@ -32,21 +32,30 @@ impl GitService {
         let unavailable =
             |error: StepError| Fault::new(codes::UNAVAILABLE_REPOSITORY, error.to_string());
         let repository = &self.with_valid_token(repository).await.map_err(unavailable)?;
+        let listed = self.list_refs(repository, &["--quiet", "--heads", "--tags"], patterns).await;
+        Ok(parse_ls_remote(&listed.map_err(unavailable)?))
+    }
+
+    /// Returns the output of `git ls-remote`. The token of `repository` must be valid.
+    pub(super) async fn list_refs(
+        &self,
+        repository: &Repository,
+        options: &[&str],
+        patterns: &[&str],
+    ) -> Result<String, StepError> {
         let dir = self.checkout_dir();
-        std::fs::create_dir_all(&dir).map_err(Fault::internal)?;
-        let mut git = self.configure_git(repository).await.map_err(unavailable)?;
-        let list = ["ls-remote", "--quiet", "--heads", "--tags", "--", &repository.url];
-        let list = [&list, patterns].concat();
-        let output =
-            run_with_credentials(&mut git, repository, &dir, &list).await.map_err(unavailable)?;
+        std::fs::create_dir_all(&dir).map_err(|error| StepError::Temporary(error.to_string()))?;
+        let mut git = self.configure_git(repository).await?;
+        let list = [&["ls-remote"], options, &["--", &repository.url], patterns].concat();
+        let output = run_with_credentials(&mut git, repository, &dir, &list).await?;
         if output.too_much {
             let why = "the repository has too many branches and tags to compare them";
-            return Err(unavailable(StepError::Permanent(why.to_owned())));
+            return Err(StepError::Permanent(why.to_owned()));
         }
         if !output.status.success() {
-            return Err(unavailable(git_error(&git, &output)));
+            return Err(git_error(&git, &output));
         }
-        Ok(parse_ls_remote(&String::from_utf8_lossy(&output.stdout)))
+        Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 }
 

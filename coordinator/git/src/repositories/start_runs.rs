@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use tenon_checks::{Coverage, Head, Store, Verdict};
+use tenon_engine::Time;
 use tenon_engine::origin::DELIVERY_LABEL;
 use tenon_forge::{
     CommentCommand, CommitState, Delivery, Event, EventKind, Forge, PullRequest, PushedCommit,
@@ -20,6 +21,7 @@ use super::comment_text::has_free_text;
 use super::commit_parser::CommitParser;
 use super::forge_requests::{can_write, fetch_pull_request};
 use super::outcome::DeliveryOutcome;
+use super::outdated_runs::NewerCommitCache;
 use super::secrets::{describe_withheld_secrets, find_withheld_credentials};
 use super::selection::{
     MatchRuns, NO_TRIGGERS, RunFilter, SelectRuns, SelectedRun, Selection, may_be_large,
@@ -48,6 +50,8 @@ pub(super) struct FetchedEvent<'a> {
     pub checkout: &'a Checkout,
     /// The branch to which `HEAD` of the repository refers.
     pub main_branch: Option<&'a str>,
+    /// A time at which the Git server has named the commit as the head of its source.
+    pub latest_at: Option<Time>,
     /// The event's pull request, if the forge was asked for it.
     pub current: Option<&'a PullRequest>,
 }
@@ -128,7 +132,8 @@ impl RepositoryWorker {
         selected: &mut BTreeSet<String>,
         outcome: &mut DeliveryOutcome,
     ) -> Result<(), StepError> {
-        let FetchedEvent { repository, delivery, event, checkout, main_branch, current } = fetched;
+        let FetchedEvent { repository, delivery, event, checkout, main_branch, current, .. } =
+            fetched;
         let commit =
             PushedCommit { message: &checkout.message, author: &checkout.author, main_branch };
         let payload = complete_payload(
@@ -210,7 +215,7 @@ impl RepositoryWorker {
             main_branch: main_branch.filter(|_| event.kind == EventKind::Push),
             request: None,
             refuses_comment_text,
-            newer_commits: Default::default(),
+            newer_commits: NewerCommitCache::new(fetched.latest_at),
             other_checkouts: Default::default(),
         };
         // The run of a pull request cannot replace that of the main branch.

@@ -5,8 +5,8 @@ use tenon_intake::as_code::{self, TriggerKind};
 use tenon_service::StepError;
 use tenon_tekton::load::Source;
 
-use super::remote_refs::parse_ls_remote;
 use super::failures::record_failure;
+use super::remote_refs::parse_ls_remote;
 use super::selection::{RunFilter, select_runs};
 use super::submit::{run_name_label, to_label_value};
 
