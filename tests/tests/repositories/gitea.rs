@@ -4,6 +4,7 @@
 //! `tenon init` writes the project's pipeline. The agent runs steps on the host, because containers
 //! cannot reach Gitea's loopback address.
 
+mod auto_merge;
 mod merge_on_green;
 
 use std::path::PathBuf;
@@ -121,9 +122,13 @@ impl Company {
         git(&self.work, &["rev-parse", "HEAD"])
     }
 
-    /// Opens a pull request, and returns its number. Gitea registers a pushed branch with a delay.
     fn open_pull_request(&self, user: &str, head: &str) -> Value {
-        let request = json!({"head": head, "base": "main", "title": head});
+        self.open_pull_request_to(user, head, "main")
+    }
+
+    /// Opens a pull request, and returns its number. Gitea registers a pushed branch with a delay.
+    fn open_pull_request_to(&self, user: &str, head: &str, target: &str) -> Value {
+        let request = json!({"head": head, "base": target, "title": head});
         let mut number = Value::Null;
         wait_until(&format!("a pull request for {head}"), || {
             let (status, mut opened) =
@@ -360,7 +365,7 @@ fn only_an_approved_tag_gets_the_protected_secret(company: &Company) {
     let secret = ["secrets", "set", "deploy:token", "--repository", "app", "--from-file", "value"];
     let limits = ["--tag", "v*", "--approver", "role:operator"];
     company.fleet.ask(&[&secret[..], &limits].concat()).expect(0);
-    let approve = |git_ref: &str, commit: &str| {
+    let find_run = |git_ref: &str, commit: &str| {
         let mut item = Value::Null;
         wait_until(&format!("the approval for {git_ref}"), || {
             let waiting = company.fleet.json(&["waiting"]);
@@ -370,7 +375,10 @@ fn only_an_approved_tag_gets_the_protected_secret(company: &Company) {
         });
         let facts = [&item["repository"], &item["commit"], &item["startedBy"]];
         assert_eq!(facts, ["app", commit, "ann"]);
-        company.fleet.ask(&["runs", "approve", item["runId"].as_str().unwrap()]).expect(0);
+        item["runId"].as_str().unwrap().to_owned()
+    };
+    let approve = |git_ref: &str, commit: &str| {
+        company.fleet.ask(&["runs", "approve", &find_run(git_ref, commit)]).expect(0);
     };
 
     company.write(".tekton/deploy.yaml", DEPLOY_RUN);
@@ -382,6 +390,13 @@ fn only_an_approved_tag_gets_the_protected_secret(company: &Company) {
     git(&company.work, &["push", "--quiet", &url, "HEAD:refs/tags/v2"]);
     approve("refs/tags/v2", &commit);
     company.wait_for(&commit, &format!("{DEPLOY} (tag v2)"), "success");
+
+    git(&company.work, &["push", "--quiet", &url, "HEAD:refs/tags/v3"]);
+    let run = find_run("refs/tags/v3", &commit);
+    git(&company.work, &["push", "--quiet", &url, ":refs/tags/v3"]);
+    let refusal = company.fleet.ask(&["runs", "approve", &run]).stderr;
+    assert!(refusal.contains("the tag was deleted"), "{refusal}");
+    company.fleet.ask(&["runs", "approve", &run, "--accept-moved-tag"]).expect(0);
 }
 
 fn missing_scopes_of_a_token_are_reported(company: &Company) {
