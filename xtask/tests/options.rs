@@ -8,5 +8,5 @@ fn a_misspelled_measurement_is_an_error() {
     let output = xtask.args(["bench", "push", "--only", "imgae"]).output().unwrap();
     let message = String::from_utf8_lossy(&output.stderr);
     assert!(!output.status.success() && output.stdout.is_empty(), "{output:?}");
-    assert!(message.contains("--only needs one of rust, node, readme"), "{message}");
+    assert!(message.contains("--only needs one of start, rust, node, readme"), "{message}");
 }

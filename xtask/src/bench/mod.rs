@@ -36,7 +36,8 @@ Suites:
   planning       The placement of tasks on agents, without a cluster
   push           From `git push` to the commit status, compared with a fresh local clone
     --quick        Measure only once, and with a smaller cache
-    --only NAME    Only rust, node, readme, image, large-cache or parallel; can be repeated
+    --only NAME    Only start, rust, node, readme, image, large-cache or parallel; can be repeated
+    --baseline FILE  Another build of Tenon to compare with
   web            The web page in Chromium
     --quick        Measure for a shorter time, and with less data
     --only NAME    Only this measurement, such as `repositories`; can be repeated

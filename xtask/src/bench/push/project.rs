@@ -33,6 +33,8 @@ pub struct Push {
     pub webhook_seconds: f64,
     /// The time from the arrival of the webhook until a commit status was first seen.
     pub first_status_seconds: f64,
+    /// The time at which the cluster received the webhook, as in its JSON output.
+    pub received_at: Value,
     pub events: Vec<Value>,
 }
 
@@ -121,7 +123,9 @@ impl<'a> Project<'a> {
         let received = timeline::seconds_since(start_time, &deliveries[0]["receivedAt"]);
         let received = received.ok_or("the cluster does not list the delivery of the push")?;
         let first_status_seconds = first_status.unwrap_or(seconds) - received;
-        let push = Push { seconds, webhook_seconds: received, first_status_seconds, events };
+        let received_at = deliveries[0]["receivedAt"].clone();
+        let push =
+            Push { seconds, webhook_seconds: received, first_status_seconds, received_at, events };
         eprint!("{}", timeline::format(&push, &deliveries[0], start_time, push_seconds));
         let cached_directories = push.cached_directories().count();
         if cached_directories > 0 {

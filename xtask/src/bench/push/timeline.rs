@@ -27,6 +27,12 @@ pub fn seconds_since(start: SystemTime, time: &Value) -> Option<f64> {
     Some((parse_time_of_day(time.as_str()?)? - start).rem_euclid(SECONDS_PER_DAY))
 }
 
+/// Returns the seconds between two times in Tenon's JSON output.
+pub fn seconds_between(start: &Value, end: &Value) -> Option<f64> {
+    let [start, end] = [start, end].map(|time| parse_time_of_day(time.as_str()?));
+    Some((end? - start?).rem_euclid(SECONDS_PER_DAY))
+}
+
 /// Returns the seconds since midnight of a time such as `2026-01-31T03:47:31.176Z`.
 fn parse_time_of_day(time: &str) -> Option<f64> {
     let mut parts = time.split_once('T')?.1.strip_suffix('Z')?.split(':');
