@@ -4,7 +4,8 @@
 //! show these lines. If the step has marked a line as an error, for example with `::error::`, the
 //! excerpt shows the first such line. Otherwise, it searches the last [`SEARCHED_LINES`] lines for
 //! the first error message of a known compiler or test runner, and then for the first line with a
-//! word such as `ERROR`. If no line looks like an error, it shows the last lines.
+//! word such as `ERROR` or `FAIL`. If no line looks like an error, it shows the last lines. The rows
+//! of coverage tables are never shown.
 //!
 //! The location of an error and the values of a failed assertion are added if they follow soon.
 
@@ -20,8 +21,9 @@ use line_kind::{Confidence, Role};
 pub use line_kind::{LineKind, remove_escape_sequences};
 pub use test_location::{locate_failure, to_repository_path};
 
-/// The number of lines at the end of a log that are searched for errors.
-pub const SEARCHED_LINES: usize = 2000;
+/// The number of lines at the end of a log that are searched for errors. The coverage table of a
+/// large project follows the failures, and has thousands of rows.
+pub const SEARCHED_LINES: usize = 10_000;
 /// The length in lines of a log excerpt around an error. The excerpt starts one line before the
 /// error.
 pub const LINES_WITH_ERROR: usize = 5;
@@ -29,6 +31,8 @@ pub const LINES_WITH_ERROR: usize = 5;
 const MAX_LOCATION_DISTANCE: usize = 60;
 /// The maximum distance in lines between an error message and the values of its assertion.
 const MAX_COMPARISON_DISTANCE: usize = 20;
+/// The maximum distance in lines between the heading of a failed test and its exception.
+const MAX_HEADING_DISTANCE: usize = 8;
 /// The maximum distance in lines between two values of one assertion.
 const MAX_COMPARISON_GAP: usize = 3;
 /// The length in lines from which an excerpt gets no further values of an assertion.
@@ -71,6 +75,8 @@ pub struct ExcerptFinder<L> {
     /// The latest Python traceback frame that points to the user's code, as its position in the log
     /// and its first two lines.
     frame: Option<(usize, Vec<L>)>,
+    /// The position in the log of the latest heading of a failed test.
+    heading: Option<usize>,
     /// The most likely error found so far.
     best: Option<Candidate<L>>,
 }
@@ -91,21 +97,28 @@ struct Candidate<L> {
 
 impl<L> Default for ExcerptFinder<L> {
     fn default() -> ExcerptFinder<L> {
-        ExcerptFinder { recent: VecDeque::new(), count: 0, frame: None, best: None }
+        ExcerptFinder { recent: VecDeque::new(), count: 0, frame: None, heading: None, best: None }
     }
 }
 
 impl<L: Clone> ExcerptFinder<L> {
     /// Processes the next line. Returns `Break` if later lines cannot change the excerpt.
     pub fn add(&mut self, kind: LineKind, line: L) -> ControlFlow<()> {
+        if kind.role == Role::Coverage {
+            return ControlFlow::Continue(());
+        }
         self.count += 1;
         let frame = self.update_frame(kind, &line);
-        let confidence = if frame.is_some() { Confidence::Diagnostic } else { kind.confidence };
+        let has_heading = self.update_heading(kind);
+        let confidence =
+            if frame.is_some() || has_heading { Confidence::Diagnostic } else { kind.confidence };
         match &mut self.best {
             Some(best) if best.confidence >= confidence => best.extend(kind, &line, self.count),
             None if confidence == Confidence::None => {}
             _ => {
-                let previous = self.recent.back().filter(|(kind, _)| kind.role != Role::Blank);
+                // An empty line can separate the name of a test from its exception.
+                let mut before = self.recent.iter().rev().take(if has_heading { 2 } else { 1 });
+                let previous = before.find(|(kind, _)| kind.role != Role::Blank);
                 let has_location = frame.is_some()
                     || kind.role == Role::Location
                     || previous.is_some_and(|(kind, _)| kind.role == Role::Location);
@@ -127,6 +140,16 @@ impl<L: Clone> ExcerptFinder<L> {
             true => ControlFlow::Break(()),
             false => ControlFlow::Continue(()),
         }
+    }
+
+    /// Tracks the headings of failed tests. Returns whether this line is the exception below such a
+    /// heading. Elsewhere, a successful test may have logged the exception.
+    fn update_heading(&mut self, kind: LineKind) -> bool {
+        if kind.role == Role::FailedTest {
+            self.heading = Some(self.count);
+        }
+        kind.names_exception
+            && self.heading.take().is_some_and(|at| self.count - at <= MAX_HEADING_DISTANCE)
     }
 
     /// Tracks the frames of Python tracebacks, where the location precedes the error. When `line`

@@ -38,6 +38,10 @@ pub(crate) enum Role {
     PythonFrame,
     /// The line names the type of an exception. In Python, such a line ends a traceback.
     Exception,
+    /// The line introduces a failed test, whose exception follows.
+    FailedTest,
+    /// The line is a row of a coverage table.
+    Coverage,
 }
 
 /// The properties of a log line that determine whether it becomes a part of an excerpt.
@@ -45,20 +49,29 @@ pub(crate) enum Role {
 pub struct LineKind {
     pub(crate) confidence: Confidence,
     pub(crate) role: Role,
+    /// Whether the line begins with the type of an exception, after any indentation.
+    pub(crate) names_exception: bool,
 }
 
 impl LineKind {
     /// Determines the kind of a line from its text.
     pub fn from_text(line: &str) -> LineKind {
         let line = remove_escape_sequences(line);
-        LineKind { confidence: find_confidence(&line), role: find_role(&line) }
+        if COVERAGE.is_match(&line) {
+            return LineKind { role: Role::Coverage, ..LineKind::default() };
+        }
+        LineKind {
+            confidence: find_confidence(&line),
+            role: find_role(&line),
+            names_exception: TEST_EXCEPTION.is_match(&line),
+        }
     }
 
     /// Classifies a line for a step that marks its own errors, for example with `::error::`. Only
     /// the mark counts, and the text of the line is ignored.
     pub fn from_mark(is_marked: bool) -> LineKind {
         let confidence = if is_marked { Confidence::Marked } else { Confidence::None };
-        LineKind { confidence, role: Role::Text }
+        LineKind { confidence, ..LineKind::default() }
     }
 
     /// Returns whether the line probably reports an error.
@@ -92,6 +105,8 @@ static DIAGNOSTIC: LazyLock<Regex> = LazyLock::new(|| {
         | ^ \s+ (?u:●) \x20
         # Node.js
         | ^ \s* AssertionError \x20 \[ERR_ASSERTION\]:
+        # uvu
+        | ^ \x20{3} FAIL \x20{2} (?u:.*) \x22 $
         # Maven
         | ^ \[ERROR\] \x20 [[:graph:]]+ :\[ \d+ , \d+ \] | <<< \x20 (?: FAILURE | ERROR ) !
         # RSpec, PHPUnit, and the Test Anything Protocol
@@ -108,7 +123,7 @@ static KEYWORD: LazyLock<Regex> = LazyLock::new(|| {
     compile(
         r"(?x-u)
         (?i: \b (?: error | fatal ) (?: \[ [a-z]*\d+ \] )? : (?: \s | \w | $ ) )
-        | \b ERROR \b | \b FAILED \b | \b FATAL \b | ^ FAIL \b
+        | \b ERROR \b | \b FAILED \b | \b FATAL \b | \b FAIL \b
         | Traceback \x20 \( | \b \w* (?: Error | Exception ) : \x20
         | npm \x20 ERR! | Segmentation \x20 fault | core \x20 dumped | command \x20 not \x20 found",
     )
@@ -117,9 +132,9 @@ static KEYWORD: LazyLock<Regex> = LazyLock::new(|| {
 static SUCCESS: LazyLock<Regex> = LazyLock::new(|| {
     compile(
         r"(?x-u)
-        (?i: \b (?: 0 | no ) \x20 (?: errors? | failed | failures? | fatal ) \b
-           | \b (?: errors? | failed | failures? ) [:=] \x20? 0 \b )
-        | \.\.\. \x20 ok $ | \b PASSED \b | ^ \s* (?u:✓)",
+        (?i: \b (?: 0 | no ) \x20 (?: errors? | fail | failed | failures? | fatal ) \b
+           | \b (?: errors? | fail | failed | failures? ) [:=] \x20* 0 \b )
+        | \.\.\. \x20 ok $ | \b PASSED \b | ^ \s* (?: (?u:[✓✔]) | ok \x20 \d )",
     )
 });
 
@@ -142,6 +157,35 @@ static PYTHON_FRAME: LazyLock<Regex> =
 static EXCEPTION: LazyLock<Regex> =
     LazyLock::new(|| compile(r"(?-u)^(?:E {3,}|[\w.]*(?:Error|Exception)(?::|$))"));
 
+static TEST_EXCEPTION: LazyLock<Regex> =
+    LazyLock::new(|| compile(r"(?-u)^ *[\w.\\]*(?:Error|Exception)(?: \[\w+\])?: "));
+
+static FAILED_TEST: LazyLock<Regex> = LazyLock::new(|| {
+    compile(
+        r"(?x-u)
+        # Vitest, for a test and for a file. Jest's heading of a file has neither ending.
+          ^ \x20 FAIL \x20{2} (?u:.*) \x20 [>\[] \x20
+        # Mocha
+        | ^ \x20{2} \d+ \x20 failing $
+        # Node.js
+        | ^ \s* (?u:✖ .*) \d ms \) $
+        # PHPUnit
+        | ^ \d+ \) \x20 [\w\\]+ :: \w",
+    )
+});
+
+static COVERAGE: LazyLock<Regex> = LazyLock::new(|| {
+    compile(
+        r"(?x-u)
+        # Istanbul (Jest, Vitest, c8 and nyc) and Node.js
+          (?: \| \x20+ [\d.]+ \x20 ){3} \| | ^ -+ (?: \| -+ ){4,} $
+        # coverage.py
+        | ^ [[:graph:]]+ \.py (?: \x20+ \d+ ){2,4} \x20+ [\d.]+ %
+        # Go
+        | ^ [[:graph:]]+ \.go : \d+ : \t+ \w+ \t+ [\d.]+ % $",
+    )
+});
+
 /// Matches stack frames that belong to a library or a language runtime.
 static LIBRARY: LazyLock<Regex> = LazyLock::new(|| {
     compile(
@@ -152,9 +196,12 @@ static LIBRARY: LazyLock<Regex> = LazyLock::new(|| {
     )
 });
 
-/// Matches the lines of a YAML block in the Test Anything Protocol that do not describe the error.
+/// Matches the lines of a YAML block in the Test Anything Protocol that do not describe the error,
+/// and the legend of Vitest's diffs.
 static METADATA: LazyLock<Regex> = LazyLock::new(|| {
-    compile(r"^ +(?:---|\.\.\.|error: \|-|(?:duration_ms|failureType): .*|type: 'test')$")
+    compile(
+        r"^ +(?:---|\.\.\.|error: \|-|(?:duration_ms|failureType): .*|type: 'test')$|^(?:- Expected|\+ Received)$",
+    )
 });
 
 static COMPARISON: LazyLock<Regex> = LazyLock::new(|| {
@@ -163,7 +210,9 @@ static COMPARISON: LazyLock<Regex> = LazyLock::new(|| {
           ^ \s* (?i: expected | actual | received | left | right | got | want ) \s* : \s
         | ^ \s* [[:graph:]]+ \x20 !==? \x20 [[:graph:]]+ $ | ' \x20 !==? \x20 '
         # A diff. The commands that a shell traces are not indented.
-        | ^ \s+ [+-] \x20",
+        | ^ \s+ [+-] \x20
+        # The diffs of Mocha and uvu
+        | ^ \x20{6,} (?: \+{1,2} | -{1,2} ) [[:graph:]--[+-]]",
     )
 });
 
@@ -175,6 +224,8 @@ fn find_role(line: &str) -> Role {
         Role::RustLocation
     } else if EXCEPTION.is_match(line) {
         Role::Exception
+    } else if FAILED_TEST.is_match(line) {
+        Role::FailedTest
     } else if LIBRARY.is_match(line) {
         Role::Text
     } else if PYTHON_FRAME.is_match(line) {
@@ -210,6 +261,7 @@ mod tests {
             "ValueError: no",
             "FAILED tests/test_a.py::test_b",
             "--- FAIL: TestX (0.00s)",
+            "shop:test: 3 FAIL sums prices",
             "[ERROR] Failed to execute goal",
             "fatal: not a git repository",
             "sh: 1: foo: command not found",
@@ -225,6 +277,9 @@ mod tests {
             "Build finished with 0 errors",
             "ERROR count: no errors",
             "not ok 4 - rounds # TODO",
+            "# FAIL:  0",
+            "ok 3 - prints FAIL for a wrong total",
+            " ERROR.js |     100 |      100 |     100 |     100 |",
             "terrors: of the deep",
             "Downloading error-chain v0.12",
         ] {
