@@ -95,6 +95,14 @@ fn paths_are_filtered_as_on_github() {
 }
 
 #[test]
+fn paths_that_could_never_match_start_runs_for_their_directory() {
+    assert_events(
+        &workflow("{pull_request: {paths: ['./api/**', 'web/', '/lib/*.c']}}"),
+        &["pull main api/a", "pull main web/a/b", "pull main lib/a.c", "no pull main docs/a"],
+    );
+}
+
+#[test]
 fn the_filter_of_one_workflow_does_not_suppress_another() {
     let backend = format!("on: {{push: {{branches: [main], paths: ['api/**']}}}}\n{JOBS}");
     let frontend = format!("on: {{push: {{branches: [next], paths-ignore: ['api/**']}}}}\n{JOBS}");

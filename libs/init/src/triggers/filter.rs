@@ -1,7 +1,7 @@
 //! Converts GitHub's patterns for branches, tags and paths to CEL conditions.
 //!
-//! The patterns of Pipelines-as-Code cannot replace them: their `*` also matches `/`, and they have
-//! no exclusions.
+//! The patterns of Pipelines-as-Code cannot replace them: their `*` also matches `/`, and their `?`
+//! has another meaning.
 
 use regex_lite::Regex;
 

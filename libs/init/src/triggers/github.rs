@@ -158,6 +158,14 @@ fn translate_paths(event: &Node, notes: &mut Vec<Note>) -> Option<String> {
     Some(format!("({TOO_MANY_CHANGES}\n  || files.all.exists(path, {is_match}))"))
 }
 
+/// Rewrites a pattern such as `./api/**` or `api/`, which matches no path that Git lists. Its tests
+/// would otherwise always be skipped. Exclusions stay as they are.
+fn repair_path(pattern: &str) -> String {
+    let path = pattern.trim_start_matches("./").trim_start_matches('/');
+    let is_directory = path.is_empty() || path.ends_with('/') && !path.starts_with('!');
+    format!("{path}{}", if is_directory { "**" } else { "" })
+}
+
 /// Returns the key of a filter such as `paths` or `paths-ignore`, if the event has one of them.
 fn find_filter(event: &Node, name: &str) -> Option<String> {
     [name.to_owned(), format!("{name}-ignore")].into_iter().find(|key| event.has(key))
@@ -173,7 +181,10 @@ fn translate_filter(
     notes: &mut Vec<Note>,
 ) -> Option<String> {
     let key = find_filter(event, name)?;
-    let Some(condition) = filter::to_condition(&event.texts_of(&key), variable, prefix) else {
+    let repair = |text: &str| if key == "paths" { repair_path(text) } else { text.to_owned() };
+    let patterns: Vec<String> = event.texts_of(&key).into_iter().map(repair).collect();
+    let patterns: Vec<&str> = patterns.iter().map(String::as_str).collect();
+    let Some(condition) = filter::to_condition(&patterns, variable, prefix) else {
         let message =
             format!("the filter `{key}` is ignored, because its patterns cannot be translated");
         notes.push(event.get(&key).unwrap_or(event).location.note(codes::INIT_EVENT, message));
