@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use tenon_intake::as_code::{
     AnnotationError, ChangedFiles, TriggerDecision, TriggerEvent, TriggerKind, answer,
-    answer_for_any_files,
+    answer_for_any_files, example_path,
 };
 use tenon_tekton::load::PIPELINES_AS_CODE_PREFIX;
 
@@ -37,7 +37,8 @@ impl PathFilters {
         // The paths for which an expression waits are in quotes. An expression that excludes paths
         // gets no status, because one excluded file can hide other changes.
         let quoted = expression.split(['"', '\'']).skip(1).step_by(2);
-        let modified = quoted.map(|pattern| pattern.replace(['*', '?'], "x")).collect();
+        let modified = quoted.flat_map(|text| [text.replace(['*', '?'], "x"), example_path(text)]);
+        let modified = modified.collect();
         self.trial.files = Arc::new(ChangedFiles { modified, ..ChangedFiles::default() });
         Ok(answer(annotations, &self.trial)? == TriggerDecision::Starts)
     }

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use tenon_cel::{CostBudget, LimitExceeded, Meter};
 use tenon_tekton::load::{Diagnostic, Document, PIPELINES_AS_CODE_PREFIX, Severity, nearest};
 
-use super::{decide, expression, named, pattern::AnnotationPattern};
+use super::path_filter::{IGNORED_PATHS, PathFilter, WANTED_PATHS};
+use super::pattern::{AnnotationPattern, InvalidPattern};
+use super::{decide, expression, named};
 use crate::codes;
 
 /// Maximum number of warnings of one kind. Each one is searched among all annotations.
@@ -85,6 +87,14 @@ impl AnnotationError {
     /// Creates the error for an annotation whose evaluation exceeds a limit.
     pub(super) fn limit(key: &str, limit: LimitExceeded) -> AnnotationError {
         AnnotationError::new(key, limit.to_string(), "use fewer or simpler conditions")
+    }
+
+    /// Creates the error for a pattern for paths that cannot be parsed.
+    pub(super) fn invalid_path(key: &str, error: &InvalidPattern) -> AnnotationError {
+        match error {
+            InvalidPattern::Limit(limit) => AnnotationError::limit(key, *limit),
+            _ => AnnotationError::new(key, error.to_string(), "write a pattern such as api/**"),
+        }
     }
 
     /// Converts the error to a diagnostic that shows the position of the annotation in its
@@ -232,9 +242,8 @@ fn check_value(
 ) -> Option<AnnotationError> {
     let result = match name {
         "on-event" | "on-label" | "pipeline" => parse_list(annotations, name).map(|_| ()),
-        "on-target-branch" | "on-path-change" | "on-path-change-ignore" => {
-            parse_patterns(annotations, name, meter).map(|_| ())
-        }
+        "on-target-branch" => parse_branch_patterns(annotations, meter).map(|_| ()),
+        WANTED_PATHS | IGNORED_PATHS => PathFilter::parse(annotations, name, meter).map(|_| ()),
         "on-cel-expression" => expression::check(get(annotations, name)?, meter),
         "on-comment" => decide::parse_comment_pattern(get(annotations, name)?, meter).map(|_| ()),
         name if named::is_task(name) => parse_list(annotations, name).map(|_| ()),
@@ -243,18 +252,14 @@ fn check_value(
     result.err()
 }
 
-/// Parses the value of an annotation that contains a list of patterns for branches or paths.
-pub(super) fn parse_patterns(
+/// Parses the patterns in the annotation `on-target-branch`.
+pub(super) fn parse_branch_patterns(
     annotations: &BTreeMap<String, String>,
-    name: &str,
     meter: &Meter,
 ) -> Result<Option<Vec<AnnotationPattern>>, AnnotationError> {
+    let name = "on-target-branch";
     let pattern = |item: String| {
-        let item = match name {
-            "on-target-branch" => full_branch_name(&item),
-            _ => item,
-        };
-        AnnotationPattern::new(&item, meter)
+        AnnotationPattern::new(&full_branch_name(&item), meter)
             .map_err(|error| AnnotationError::new(name, error.to_string(), ""))
     };
     let Some(items) = parse_list(annotations, name)? else { return Ok(None) };

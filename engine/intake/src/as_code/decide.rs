@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use tenon_cel::{CostBudget, LimitExceeded, Meter, Pattern};
+use tenon_cel::{CostBudget, Meter, Pattern};
 
-use super::annotations::{AnnotationError, full_branch_name, get, parse_list, parse_patterns};
+use super::annotations::{
+    AnnotationError, full_branch_name, get, parse_branch_patterns, parse_list,
+};
 use super::event::{TriggerEvent, TriggerKind};
 use super::expression;
-use super::pattern::AnnotationPattern;
+use super::path_filter::{IGNORED_PATHS, PathFilter, WANTED_PATHS};
 
 /// The cost of copying and splitting one byte of an annotation.
 const ANNOTATION_BYTE_COST: usize = 32;
@@ -75,15 +77,12 @@ fn decide(
     {
         return not_started(format!("it waits for {}", events.join(", ")));
     }
-    let target = full_branch_name(&event.target_branch);
-    let branches =
-        match_patterns(annotations, "on-target-branch", event, &std::iter::once(&*target))?;
+    let branches = match_target_branch(annotations, event)?;
     if branches == Some(false) {
         let expected = parse_list(annotations, "on-target-branch")?.unwrap_or_default();
         return not_started(format!("it waits for the branch {}", expected.join(", ")));
     }
-    let changed = |name| match_patterns(annotations, name, event, &event.files.all());
-    if filters_paths && changed("on-path-change")? == Some(false) {
+    if filters_paths && !wants_any_change(annotations, event)? {
         return not_started("none of the files that it waits for has changed".to_owned());
     }
     if let Some(labels) = labels
@@ -105,32 +104,34 @@ fn decide(
     })
 }
 
-/// Returns whether a pattern of the annotation `name` matches one of the texts. Returns `None` if
-/// the annotation is missing.
-fn match_patterns<'a>(
+/// Returns whether a pattern of `on-target-branch` matches, or `None` if the annotation is missing.
+fn match_target_branch(
     annotations: &BTreeMap<String, String>,
-    name: &str,
     event: &TriggerEvent,
-    texts: &(impl Iterator<Item = &'a str> + Clone),
 ) -> Result<Option<bool>, AnnotationError> {
     let meter = event.budget.meter();
-    let Some(patterns) = parse_patterns(annotations, name, &meter)? else { return Ok(None) };
-    matches_any(&patterns, texts, &meter)
-        .map(Some)
-        .map_err(|limit| AnnotationError::limit(name, limit))
-}
-
-fn matches_any<'a>(
-    patterns: &[AnnotationPattern],
-    texts: &(impl Iterator<Item = &'a str> + Clone),
-    meter: &Meter,
-) -> Result<bool, LimitExceeded> {
+    let Some(patterns) = parse_branch_patterns(annotations, &meter)? else { return Ok(None) };
+    let target = full_branch_name(&event.target_branch);
     for pattern in patterns {
-        if pattern.matches_any(texts.clone(), meter)? {
-            return Ok(true);
+        let is_match = pattern.matches_any(std::iter::once(&*target), &meter);
+        if is_match.map_err(|limit| AnnotationError::limit("on-target-branch", limit))? {
+            return Ok(Some(true));
         }
     }
-    Ok(false)
+    Ok(Some(false))
+}
+
+/// Returns whether `on-path-change` is missing, or matches a changed file.
+fn wants_any_change(
+    annotations: &BTreeMap<String, String>,
+    event: &TriggerEvent,
+) -> Result<bool, AnnotationError> {
+    let meter = &event.budget.meter();
+    let Some(wanted) = PathFilter::parse(annotations, WANTED_PATHS, meter)? else {
+        return Ok(true);
+    };
+    let is_match = wanted.matches_any(event.files.all(), meter);
+    is_match.map_err(|limit| AnnotationError::limit(WANTED_PATHS, limit))
 }
 
 /// Returns whether `on-path-change-ignore` matches all changed files that pass `on-path-change`.
@@ -139,15 +140,14 @@ fn ignores_all_changes(
     event: &TriggerEvent,
 ) -> Result<bool, AnnotationError> {
     let meter = &event.budget.meter();
-    let Some(ignored) = parse_patterns(annotations, "on-path-change-ignore", meter)? else {
+    let Some(ignored) = PathFilter::parse(annotations, IGNORED_PATHS, meter)? else {
         return Ok(false);
     };
-    let wanted = parse_patterns(annotations, "on-path-change", meter)?;
+    let wanted = PathFilter::parse(annotations, WANTED_PATHS, meter)?;
     for path in event.files.all() {
-        let matches =
-            |patterns: &[AnnotationPattern]| matches_any(patterns, &std::iter::once(path), meter);
+        let matches = |filter: &PathFilter| filter.matches(path, meter);
         // A file counts as relevant if the cost limit prevents its comparison.
-        if wanted.as_deref().map(matches) != Some(Ok(false)) && matches(&ignored) != Ok(true) {
+        if wanted.as_ref().map(matches) != Some(Ok(false)) && matches(&ignored) != Ok(true) {
             return Ok(false);
         }
     }

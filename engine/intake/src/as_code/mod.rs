@@ -16,9 +16,11 @@ mod free_text;
 mod misspelt_triggers;
 mod named;
 mod owners;
+mod path_filter;
 mod pattern;
 mod payload;
 mod schedules;
+mod unmatched_patterns;
 mod values;
 
 pub use annotations::{AnnotationError, check, find_unknown, key, waits_for};
@@ -38,10 +40,14 @@ pub use free_text::find_free_text_in_code;
 pub use misspelt_triggers::find_misspelt_triggers;
 pub use named::{AnnotationReference, ObjectLocation, named, place};
 pub use owners::owners;
+pub use path_filter::example_path;
 pub(super) use pattern::AnnotationPattern;
 pub use payload::{WebhookPayload, compute};
 pub use schedules::{
     CronCheck, CronLine, SCHEDULE_ANNOTATION, check_schedules, find_schedules, is_only_scheduled,
+};
+pub use unmatched_patterns::{
+    PatternCheck, UnmatchedPattern, find_invalid_path_filter, has_path_filters,
 };
 pub use values::{PlaceholderValues, UnsafeValue, check_value};
 

@@ -1,5 +1,6 @@
 //! Patterns for branches and paths in the annotations of Pipelines-as-Code. They support `*` for
-//! any text (including `/`), `?`, `[a-z]`, `[!a]` and `{one,other}`.
+//! any text (including `/`), `?`, `[a-z]`, `[!a]` and `{one,other}`. In paths, `**/` also matches no
+//! directory.
 //!
 //! A pattern is matched against all changed files of an event, so each step is charged to a meter.
 
@@ -21,6 +22,8 @@ pub enum InvalidPattern {
     NotClosed(char, String),
     #[error("{0:?} is not a valid pattern")]
     EmptyClass(String),
+    #[error("the pattern is empty, so it can never match")]
+    Empty,
     #[error(transparent)]
     Limit(#[from] LimitExceeded),
 }
@@ -29,8 +32,21 @@ pub enum InvalidPattern {
 #[derive(Debug)]
 pub struct AnnotationPattern {
     elements: Vec<Element>,
-    /// The text with which each match ends. It rules out most paths without a search.
+    /// The text with which each match begins. It rules out most paths without a search.
+    prefix: String,
+    /// The text with which each match ends.
     suffix: String,
+    /// The suffix and a `/`, if a match of a directory counts for the paths below it.
+    directory_suffix: Option<String>,
+}
+
+/// The variable rules of a pattern for paths.
+#[derive(Clone, Copy)]
+pub(super) struct PathSyntax {
+    /// Whether a pattern that matches a directory also matches all paths below it.
+    pub matches_directories: bool,
+    /// Whether a single `*` matches `/`, as `**` always does.
+    pub star_matches_slash: bool,
 }
 
 #[derive(Debug)]
@@ -42,16 +58,36 @@ enum Element {
         is_negated: bool,
     },
     AnyText,
+    /// Any text without `/`.
+    AnyName,
     /// Continues at each of these indexes without reading a character.
     Branches(Vec<usize>),
 }
 
 impl AnnotationPattern {
-    /// Parses a pattern for branches or paths.
+    /// Parses a pattern in which `/` has no special meaning, as for branches.
     pub fn new(pattern: &str, meter: &Meter) -> Result<AnnotationPattern, InvalidPattern> {
+        AnnotationPattern::parse(pattern, None, meter)
+    }
+
+    /// Parses a pattern for paths.
+    pub(super) fn for_paths(
+        pattern: &str,
+        syntax: PathSyntax,
+        meter: &Meter,
+    ) -> Result<AnnotationPattern, InvalidPattern> {
+        AnnotationPattern::parse(pattern, Some(syntax), meter)
+    }
+
+    fn parse(
+        pattern: &str,
+        syntax: Option<PathSyntax>,
+        meter: &Meter,
+    ) -> Result<AnnotationPattern, InvalidPattern> {
         meter.charge(PARSE_COST.saturating_mul(pattern.len() + 1))?;
         let mut elements = Vec::new();
         let mut suffix = String::new();
+        let mut begins_name = true;
         // For each open `{`, the indexes of the `{` and of its commas.
         let mut groups: Vec<Vec<usize>> = Vec::new();
         let mut chars = pattern.chars().peekable();
@@ -59,8 +95,22 @@ impl AnnotationPattern {
             let index = elements.len();
             let element = match (c, groups.last_mut()) {
                 ('*', _) => {
-                    while chars.next_if_eq(&'*').is_some() {}
-                    Element::AnyText
+                    let is_double = std::iter::from_fn(|| chars.next_if_eq(&'*')).count() > 0;
+                    if syntax.is_some()
+                        && is_double
+                        && begins_name
+                        && chars.next_if_eq(&'/').is_some()
+                    {
+                        let optional = Element::Branches(vec![index + 1, index + 3]);
+                        elements.extend([optional, Element::AnyText, Element::Character('/')]);
+                        suffix.clear();
+                        continue;
+                    }
+                    if is_double || syntax.is_none_or(|syntax| syntax.star_matches_slash) {
+                        Element::AnyText
+                    } else {
+                        Element::AnyName
+                    }
                 }
                 ('?', _) => Element::Class { ranges: Vec::new(), is_negated: true },
                 ('[', _) => parse_class(&mut chars, pattern)?,
@@ -88,12 +138,20 @@ impl AnnotationPattern {
                 Element::Character(c) => suffix.push(c),
                 _ => suffix.clear(),
             }
+            begins_name = c == '/' || matches!(element, Element::Branches(_)) && c != '}';
             elements.push(element);
         }
         if !groups.is_empty() {
             return Err(InvalidPattern::NotClosed('{', pattern.to_owned()));
         }
-        Ok(AnnotationPattern { elements, suffix })
+        let as_character = |element: &Element| match element {
+            Element::Character(c) => Some(*c),
+            _ => None,
+        };
+        let prefix = elements.iter().map_while(as_character).collect();
+        let directory_suffix =
+            syntax.is_some_and(|syntax| syntax.matches_directories).then(|| format!("{suffix}/"));
+        Ok(AnnotationPattern { elements, prefix, suffix, directory_suffix })
     }
 
     /// Returns whether the pattern matches one of the texts completely.
@@ -102,21 +160,27 @@ impl AnnotationPattern {
         texts: impl Iterator<Item = &'t str>,
         meter: &Meter,
     ) -> Result<bool, LimitExceeded> {
-        meter.charge(STEP_COST * self.elements.len())?;
-        let mut search = Search {
-            elements: &self.elements,
-            visited: vec![0; self.elements.len() + 1],
-            round: 0,
-            pending: Vec::new(),
-            active: Vec::new(),
-        };
         for text in texts {
-            meter.charge(4 * STEP_COST + self.suffix.len().min(text.len()) / 8)?;
-            if text.ends_with(&self.suffix) && search.matches(text, meter)? {
+            if self.may_match(text, meter)? && Search::new(self, meter)?.matches(text, meter)? {
                 return Ok(true);
             }
         }
         Ok(false)
+    }
+
+    /// Compares a text with the fixed beginning and end of the pattern.
+    fn may_match(&self, text: &str, meter: &Meter) -> Result<bool, LimitExceeded> {
+        meter
+            .charge(4 * STEP_COST + (self.prefix.len() + self.suffix.len()).min(text.len()) / 8)?;
+        if !text.starts_with(&self.prefix) {
+            return Ok(false);
+        }
+        if text.ends_with(&self.suffix) {
+            return Ok(true);
+        }
+        let Some(directory) = &self.directory_suffix else { return Ok(false) };
+        meter.charge(text.len() / 8)?;
+        Ok(text.contains(directory))
     }
 }
 
@@ -140,6 +204,7 @@ fn parse_class(chars: &mut Peekable<Chars<'_>>, pattern: &str) -> Result<Element
 /// Follows all possible paths through a pattern at once, so that it reads each character once.
 struct Search<'p> {
     elements: &'p [Element],
+    matches_directories: bool,
     /// For each element and for the end of the pattern, the last round that has reached it.
     visited: Vec<usize>,
     round: usize,
@@ -149,11 +214,26 @@ struct Search<'p> {
     active: Vec<usize>,
 }
 
-impl Search<'_> {
+impl<'p> Search<'p> {
+    fn new(pattern: &'p AnnotationPattern, meter: &Meter) -> Result<Search<'p>, LimitExceeded> {
+        meter.charge(STEP_COST * pattern.elements.len())?;
+        Ok(Search {
+            elements: &pattern.elements,
+            matches_directories: pattern.directory_suffix.is_some(),
+            visited: vec![0; pattern.elements.len() + 1],
+            round: 0,
+            pending: Vec::new(),
+            active: Vec::new(),
+        })
+    }
+
     fn matches(&mut self, text: &str, meter: &Meter) -> Result<bool, LimitExceeded> {
         self.pending.push(0);
         meter.charge(STEP_COST * self.follow_branches())?;
         for c in text.chars() {
+            if c == '/' && self.matches_directories && self.has_reached_end() {
+                return Ok(true);
+            }
             for &index in &self.active {
                 self.pending.extend(match &self.elements[index] {
                     Element::Character(expected) => (*expected == c).then_some(index + 1),
@@ -162,6 +242,7 @@ impl Search<'_> {
                             .then_some(index + 1)
                     }
                     Element::AnyText => Some(index),
+                    Element::AnyName => (c != '/').then_some(index),
                     Element::Branches(_) => None,
                 });
             }
@@ -170,7 +251,11 @@ impl Search<'_> {
             }
             meter.charge(STEP_COST * self.follow_branches())?;
         }
-        Ok(self.visited.last() == Some(&self.round))
+        Ok(self.has_reached_end())
+    }
+
+    fn has_reached_end(&self) -> bool {
+        self.visited.last() == Some(&self.round)
     }
 
     /// Computes `active` from `pending`, and returns the number of steps.
@@ -188,7 +273,7 @@ impl Search<'_> {
             match element {
                 Element::Character(_) => {}
                 Element::Class { ranges, .. } => steps += ranges.len(),
-                Element::AnyText => self.pending.push(index + 1),
+                Element::AnyText | Element::AnyName => self.pending.push(index + 1),
                 Element::Branches(targets) => self.pending.extend(targets),
             }
         }
@@ -212,6 +297,9 @@ mod tests {
             ("*.md", "src/a.md", true),
             ("api/***", "api/a", true),
             ("api/***", "api", false),
+            // The limits of Secrets use these rules for branches.
+            ("**/main", "main", false),
+            ("main", "main/topic", false),
             ("v?", "v1", true),
             ("v[0-9]", "v1", true),
             ("v[!0-9]", "v1", false),

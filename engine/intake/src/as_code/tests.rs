@@ -107,6 +107,43 @@ fn events_start_runs_with_matching_annotations() {
 }
 
 #[test]
+fn patterns_in_expressions_have_the_meaning_of_those_in_annotations() {
+    for (expression, path, starts) in [
+        ("'api'.pathChanged()", "api/test.sh", true),
+        ("'api/**/*.sh'.pathChanged()", "api/test.sh", true),
+        ("'./api/*'.pathChanged() && !event_title.contains('WIP')", "api/v1/a.sh", true),
+        ("'api/'.pathChanged()", "web/test.sh", false),
+        ("!'/*.md'.pathChanged()", "README.md", false),
+        ("!'/*.md'.pathChanged()", "src/prompt.md", true),
+        ("!('docs'.pathChanged() || '/*.md'.pathChanged())", "src/prompt.md", true),
+        ("!('docs'.pathChanged()) && '/*.md'.pathChanged()", "src/prompt.md", true),
+    ] {
+        let decision =
+            answer(&annotations(&[("on-cel-expression", expression)]), &request(&[path]));
+        assert_eq!(decision.unwrap() == TriggerDecision::Starts, starts, "{expression} {path}");
+    }
+}
+
+#[test]
+fn patterns_that_match_no_file_are_found() {
+    let mut check = PatternCheck::new(&["README.md", "api/test.sh"]);
+    let mut find = |pairs: &[(&str, &str)]| {
+        let found = check.find_unmatched(&annotations(pairs)).into_iter();
+        let pattern = |message: &str| message.split('"').nth(1).unwrap().to_owned();
+        Vec::from_iter(found.map(|found| (pattern(&found.warning.message), found.may_skip_run)))
+    };
+    let lists = [
+        ("on-path-change", "[api/, apy/**, **/*.md, !api/*.sh]"),
+        ("on-path-change-ignore", "[docs, README.md]"),
+    ];
+    assert_eq!(find(&lists), [("apy/**".to_owned(), true), ("docs".to_owned(), false)]);
+    // The expression replaces the lists. Only complete literals outside of comments are patterns.
+    let expression = "// 'old'.pathChanged()\n'api'.pathChanged() || \"web/**\" .pathChanged() \
+        || ('a' + 'pi').pathChanged() || '''api'''.pathChanged() || event_title == 'it\\'s'";
+    assert_eq!(find(&[lists[0], ("on-cel-expression", expression)]), [("web/**".to_owned(), true)]);
+}
+
+#[test]
 fn only_the_conditions_on_files_are_dropped_from_an_expression() {
     for (expression, starts) in [
         ("'api/**'.pathChanged() && event == 'pull_request'", true),
@@ -424,8 +461,12 @@ fn ordinary_conditions_work_for_many_changed_files() {
     let event = request(&paths.iter().map(String::as_str).collect::<Vec<_>>());
     let condition =
         r"!files.all.exists(f, f.matches('^docs/.*\\.md$')) && !'**/*.{md,txt}'.pathChanged()";
-    let annotations = annotations(&[("on-cel-expression", condition)]);
-    assert_eq!(answer(&annotations, &event), Ok(TriggerDecision::Starts));
+    let expression = annotations(&[("on-cel-expression", condition)]);
+    assert_eq!(answer(&expression, &event), Ok(TriggerDecision::Starts));
+    let patterns = (0..100).map(|n| format!("services/api/src/{n}.rs, **/{n}/go.mod"));
+    let list = format!("[{}]", Vec::from_iter(patterns).join(", "));
+    let decision = answer(&annotations(&[("on-path-change", &list)]), &event);
+    assert!(matches!(decision, Ok(TriggerDecision::Waits(_))), "{decision:?}");
 }
 
 #[test]
