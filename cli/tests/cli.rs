@@ -532,3 +532,60 @@ fn validate_ends_with_a_report_only_for_an_installation() {
         assert!(json["documents"].is_array() && json["installation"]["steps"].is_array());
     }
 }
+
+/// Returns a PipelineRun for pull requests that change these paths.
+fn filtered_run(name: &str, paths: &str) -> String {
+    format!(
+        "apiVersion: tekton.dev/v1
+kind: PipelineRun
+metadata:
+  name: {name}
+  annotations:
+    pipelinesascode.tekton.dev/on-event: pull_request
+    pipelinesascode.tekton.dev/on-target-branch: main
+    pipelinesascode.tekton.dev/on-path-change: \"{paths}\"
+spec: {{pipelineSpec: {{tasks: [{{name: t, taskSpec: {{steps: [{{image: busybox, script: ls}}]}}}}]}}}}
+"
+    )
+}
+
+#[test]
+fn validate_warns_about_path_filters_that_match_no_file_of_the_clone() {
+    let run = filtered_run("api", "[api/, new, apy/**, target/**]");
+    let files =
+        [(".tekton/api.yaml", &*run), (".gitignore", "target"), ("api/a", ""), ("target/a", "")];
+    let dir = dir_with(&files);
+    let path = std::env::var("PATH").unwrap();
+    let validate = || tenon(dir.path(), &["validate"], &[("PATH", &path)]);
+    let outside_of_git = validate();
+    assert_eq!((outside_of_git.code, &*outside_of_git.stderr), (0, ""));
+
+    let script = "git init -q; git add .; git -c user.name=a -c user.email=a@test commit -qm a
+        rm -r api; mkdir new; touch new/a";
+    let mut shell = Command::new("sh");
+    shell.args(["-ec", script]).current_dir(dir.path()).env("GIT_CONFIG_GLOBAL", "/dev/null");
+    assert!(shell.status().unwrap().success());
+    let CommandOutput { code, stderr, .. } = validate();
+    assert_eq!((code, stderr.matches("matches no file").count()), (0, 2), "{stderr}");
+    for text in ["pattern \"apy/**\"", "pattern \"target/**\"", ".tekton/api.yaml:8:"] {
+        assert!(stderr.contains(text), "{stderr}");
+    }
+}
+
+#[test]
+fn validate_fails_for_files_that_would_fail_their_commit() {
+    let (api, other) = (filtered_run("api", "api"), filtered_run("api", "web"));
+    let broken = filtered_run("web", "[{web]");
+    for (second, code, expected) in [
+        ((".tekton/b.yaml", &*other), 4, "a cluster starts neither"),
+        ((".tekton/b.yaml", &*broken), 4, "is not closed"),
+        // A cluster accepts an identical copy, and never reads other directories.
+        ((".tekton/b.yaml", &*api), 0, "with the same content"),
+        (("examples/b.yaml", &*other), 0, "is defined twice"),
+    ] {
+        let dir = dir_with(&[(".tekton/a.yaml", &api), second]);
+        let output = tenon(dir.path(), &["validate", "-f", ".tekton/a.yaml", "-f", second.0], &[]);
+        let found = (output.code, output.stderr.matches(expected).count());
+        assert_eq!(found, (code, 1), "{}", output.stderr);
+    }
+}

@@ -82,6 +82,7 @@ pub fn validate(args: &ValidateArgs, state_dir: &Path) -> Result<Exit, Failure> 
         input.diagnostics.retain(|it| it.span != error.span || it.source != error.source);
         input.diagnostics.push(error);
     }
+    pipelines_as_code::check_as_commit(&sources, &mut input);
     input.diagnostics.extend(triggers.diagnostics);
     input.diagnostics.extend(template_warnings.iter().cloned());
     let valid = !input.has_errors();

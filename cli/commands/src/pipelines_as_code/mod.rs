@@ -10,6 +10,7 @@ mod checkout;
 mod checkout_changes;
 mod checkout_settings;
 mod ci_environment;
+mod commit_checks;
 mod default_runs;
 pub mod git_copy;
 mod git_process;
@@ -24,6 +25,7 @@ use std::path::Path;
 use assumed_payload::UNKNOWN_NUMBER;
 use checkout::{Checkout, PULL_REQUEST_NUMBER};
 pub use checkout_changes::{ChangedFile, CheckoutChanges, FileMode, merge_versions};
+pub use commit_checks::check_as_commit;
 use local_library::LocalLibrary;
 use select_runs::{SelectedRuns, select_runs};
 use tenon_intake::as_code::{
