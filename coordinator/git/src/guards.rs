@@ -18,8 +18,8 @@ use crate::GitState;
 use crate::listeners::{EvaluateTriggers, LISTENER_DELIVERY, ResolveListener};
 use crate::repositories::StatusRejection;
 use crate::repositories::jobs::{
-    CanSelectToken, ExpandRun, FindMissingSecrets, IsOwner, ListPipelines, MatchRuns, ParseWebhook,
-    SelectRuns, SuggestPipeline,
+    CanSelectToken, CheckPatterns, ExpandRun, FindMissingSecrets, IsOwner, ListPipelines,
+    MatchRuns, ParseWebhook, SelectRuns, SuggestPipeline,
 };
 use crate::repositories::keys::REPOSITORY_SECRET;
 use crate::repositories::organisations::{APP_WEBHOOK, CONNECTION, CONNECTION_STATE};
@@ -41,6 +41,7 @@ const ENCRYPTED_KINDS: &[&str] = &[
 
 const PARSER_JOBS: &[JobKind] = &[
     JobKind::of::<CanSelectToken>(),
+    JobKind::of::<CheckPatterns>(),
     JobKind::of::<EvaluateTriggers>(),
     JobKind::of::<ExpandRun>(),
     JobKind::of::<FindMissingSecrets>(),

@@ -498,3 +498,38 @@ fn a_webhook_reveals_the_forge_and_path_filters_report_skipped_runs() {
     let commit = git(&app.work, &["rev-parse", "HEAD"]);
     assert_eq!(skipped_runs(3, &commit, &[]), ["web"]);
 }
+
+#[test]
+fn a_path_filter_that_matches_no_file_gets_a_warning() {
+    let world = World::start();
+    let run = |name: &str, paths: &str| {
+        let filter = format!("    pipelinesascode.tekton.dev/on-path-change: '{paths}'\nspec:");
+        let run = RUN.replace("'[push]'", "'[pull_request]'");
+        run.replace("  name: build\n", &format!("  name: {name}\n")).replace("spec:", &filter)
+    };
+    let files = [
+        (".tekton/api.yaml", &*run("api", "[./api/]")),
+        (".tekton/typo.yaml", &*run("typo", "[web, apy/**]")),
+        (".tekton/web.yaml", &*run("web", "[web]")),
+        (".tekton/pipeline.yaml", PIPELINE),
+        ("api/test.sh", "good"),
+        ("web/test.sh", "good"),
+    ];
+    let app = world.repository("app", &["--poll", "0"], &files);
+    let warning = r#"the pattern "apy/**" matches no file"#;
+    let tested = world.fleet.ask(&["repos", "test", "app"]).stdout;
+    assert_contains(&tested, &[&format!("warning: typo: {warning}")]);
+    assert_eq!(tested.matches("warning").count(), 1, "{tested}");
+
+    let commit = app.commit("topic-1", &[("api/test.sh", "broken")], "Break it");
+    let opened = app.changed("opened", &app.request(1, "main", &[]));
+    assert_eq!(names(&opened), ["api"], "{opened:#}");
+    assert_contains(&opened.to_string(), &[r#"warning: the pattern \"apy/**\" matches no file"#]);
+    let description = |name: &str| {
+        let mut statuses = app.statuses(&commit).into_iter();
+        statuses.find(|(context, ..)| context.ends_with(name)).map(|(.., text)| text)
+    };
+    wait_until("both skips", || description("typo").and(description("web")).is_some());
+    assert!(description("typo").unwrap().starts_with(&format!("Skipped, but {warning}")));
+    assert!(description("web").unwrap().starts_with("Skipped: no changed file matches"));
+}

@@ -26,6 +26,7 @@ use super::fork_token::check_fork_token;
 use super::git_commands::run_with_credentials;
 use super::manual_start::StartRequest;
 use super::outcome::shorten;
+use super::pattern_warnings::PatternWarnings;
 use super::secret_references::SecretReference;
 use super::selection::{NO_TRIGGERS, RunFilter, SelectRuns};
 use super::suggested_pipeline::suggest_pipeline;
@@ -99,11 +100,13 @@ impl Inspection {
         }
     }
 
-    /// Checks that the pipeline files are valid, and that an event starts one of their runs.
-    fn check_files(
+    /// Checks that the pipeline files are valid, that an event starts one of their runs, and that
+    /// their path filters match files.
+    async fn check_files(
         &mut self,
         handle: &GitService,
         repository: &Repository,
+        checkout: &Checkout,
         files: &[Source],
         branch: &str,
     ) {
@@ -116,8 +119,8 @@ impl Inspection {
         };
         let event = AnnotationEvent::new(repository, &push);
         let load = SelectRuns { sources: files.to_vec(), event, filter: RunFilter::Matching };
-        let selection = match CommitParser::open(handle, load) {
-            Ok((_, selection)) => selection,
+        let (parser, selection) = match CommitParser::open(handle, load) {
+            Ok(opened) => opened,
             Err(error) => return self.checks.push(check("files", false, error.to_string())),
         };
         self.has_run_for_pushes = !selection.runs.is_empty();
@@ -136,6 +139,9 @@ impl Inspection {
             format!("not every push to {branch} starts a run{}", reasons.collect::<String>())
         };
         self.checks.push(check("triggers", !selection.lacks_triggers, shorten(&message)));
+        if selection.has_path_filters {
+            self.checks.extend(PatternWarnings::check_all_runs(&parser, checkout).await);
+        }
     }
 }
 
@@ -185,7 +191,7 @@ impl GitService {
                     }
                     Ok(files) => {
                         let branch = branch.as_deref().unwrap_or("main");
-                        inspection.check_files(self, repository, files, branch);
+                        inspection.check_files(self, repository, &checkout, files, branch).await;
                         let is_loaded = inspection
                             .checks
                             .iter()

@@ -1,5 +1,7 @@
 //! Fetches a commit of a repository with the program `git`, and reads its files and changes.
 
+mod all_paths;
+
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
 

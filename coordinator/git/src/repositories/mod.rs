@@ -45,6 +45,7 @@ mod outcome;
 mod outdated_runs;
 mod owners_file;
 mod path_filters;
+mod pattern_warnings;
 mod pipeline_params;
 mod process_event;
 mod pull_request_text;
@@ -79,6 +80,7 @@ mod webhook_setup;
 pub(crate) mod jobs {
     pub use super::expansion::ExpandRun;
     pub use super::owners_file::IsOwner;
+    pub use super::pattern_warnings::CheckPatterns;
     pub use super::pipeline_params::ListPipelines;
     pub use super::secret_references::{CanSelectToken, FindMissingSecrets};
     pub use super::selection::{MatchRuns, SelectRuns};

@@ -78,6 +78,8 @@ pub struct PipelineFiles {
     shared: OnceCell<Vec<Source>>,
     /// The selected runs by their positions.
     runs: BTreeMap<usize, RunDefinition>,
+    /// The names and annotations of the runs that have path filters.
+    pub filtered_runs: Vec<(String, BTreeMap<String, String>)>,
 }
 
 struct RunDefinition {
@@ -160,6 +162,10 @@ impl PipelineFiles {
             positions: RunPositions::new(loaded),
             shared: OnceCell::new(),
             runs: BTreeMap::new(),
+            filtered_runs: (loaded.bundle.documents.iter())
+                .filter(|run| is_run(run) && as_code::has_path_filters(annotations(run)))
+                .map(|run| (run_name(run).to_owned(), annotations(run).clone()))
+                .collect(),
         }
     }
 
@@ -217,6 +223,8 @@ pub struct Selection {
     pub findings: Vec<TriggerResult>,
     /// The PipelineRuns that a pull request would start if it changed other files.
     pub skipped: Vec<String>,
+    /// Whether any PipelineRun has patterns for paths.
+    pub has_path_filters: bool,
     /// The valid names of the PipelineRuns that do not have the requested name.
     pub other_names: Vec<String>,
     /// Whether the files are valid, but contain no PipelineRun that waits for an event.
@@ -248,7 +256,9 @@ pub fn select_runs(
         ));
     }
     let mut files = PipelineFiles::new(sources, &loaded);
-    let mut selection = Selection { yaml_size: loaded.yaml_size, ..Selection::default() };
+    let has_path_filters = !files.filtered_runs.is_empty();
+    let mut selection =
+        Selection { yaml_size: loaded.yaml_size, has_path_filters, ..Selection::default() };
     let mut twice = Vec::new();
     let documents = &loaded.bundle.documents;
     let names_by_position: BTreeMap<_, _> = documents

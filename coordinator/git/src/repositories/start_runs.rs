@@ -22,6 +22,7 @@ use super::commit_parser::CommitParser;
 use super::forge_requests::{can_write, fetch_pull_request};
 use super::outcome::DeliveryOutcome;
 use super::outdated_runs::NewerCommitCache;
+use super::pattern_warnings::PatternWarnings;
 use super::secrets::{describe_withheld_secrets, find_withheld_credentials};
 use super::selection::{
     MatchRuns, NO_TRIGGERS, RunFilter, SelectRuns, SelectedRun, Selection, may_be_large,
@@ -29,9 +30,6 @@ use super::selection::{
 use super::submit::{RunTrigger, to_label_value};
 use super::verified_origin::is_main_branch;
 
-/// The description of the status of a PipelineRun that path filters have skipped.
-const SKIPPED_BY_PATHS: &str =
-    "Skipped: no changed file matches the path filter, so nothing was run";
 /// The maximum number of statuses "skipped" for one event.
 const MAX_SKIPPED_STATUSES: usize = 500;
 /// The remark about a run that a repeated event does not start again.
@@ -40,6 +38,8 @@ const STARTED_EARLIER: &str = "was started by an earlier delivery for the same e
 const HAS_PARAMS: &str = "uses the params or text of the comment, so it sets no commit status and gets no Secrets that are limited to a branch or tag";
 /// The message for a commit without pipeline files.
 pub(super) const NO_PIPELINE_FILES: &str = "this commit has no directory .tekton, which must contain the PipelineRuns; `tenon init` creates it";
+/// The message for a pull request without pipeline files. Its branch may be older than they are.
+const NO_PIPELINE_FILES_IN_REQUEST: &str = "this commit has no directory .tekton; if the target branch has one, update the branch by merging or rebasing, and otherwise run `tenon init`";
 
 /// An event with its fetched commit.
 #[derive(Clone, Copy)]
@@ -150,7 +150,9 @@ impl RepositoryWorker {
         let mut sources = checkout.read_pipeline_files().await?;
         if sources.is_empty() {
             if view.is_decisive {
-                outcome.add_message(event, NO_PIPELINE_FILES);
+                let is_request = event.number.is_some();
+                let why = if is_request { NO_PIPELINE_FILES_IN_REQUEST } else { NO_PIPELINE_FILES };
+                outcome.add_message(event, why);
             }
             return Ok(());
         }
@@ -185,7 +187,9 @@ impl RepositoryWorker {
         selection.skipped.retain(|name| !selected.contains(name));
         selection.findings.retain(|found| view.is_decisive && !selected.contains(&found.name));
         if view.is_decisive && !is_remark(event) {
-            add_checks_without_runs(repository, &selection, outcome);
+            let warnings = PatternWarnings::of_skipped_runs(&parser, checkout, &selection).await;
+            warnings.add_to_findings(&mut selection.findings);
+            add_checks_without_runs(repository, &selection, &warnings, outcome);
         }
         let Selection { mut runs, findings, other_names, lacks_triggers, operations, .. } =
             selection;
@@ -368,13 +372,14 @@ fn is_remark(event: &Event) -> bool {
 fn add_checks_without_runs(
     repository: &Repository,
     selection: &Selection,
+    warnings: &PatternWarnings,
     outcome: &mut DeliveryOutcome,
 ) {
     if outcome.hides_errors {
         return;
     }
     for name in selection.skipped.iter().take(MAX_SKIPPED_STATUSES) {
-        outcome.selection.add(name, Verdict::skipped(SKIPPED_BY_PATHS));
+        outcome.selection.add(name, Verdict::skipped(&warnings.describe_skip(name)));
     }
     let (errors, unmatched): (Vec<_>, Vec<_>) =
         selection.findings.iter().partition(|found| found.failed);
