@@ -8,7 +8,7 @@ import { after, afterEach, before, describe } from 'node:test';
 
 import { PAGE_MODULES } from '../../web/page/pages.js';
 import { findWcagViolations } from './accessibility.js';
-import { TIMEOUT, World, browserTest, loadPage, pipelineRunYaml, waitUntil } from './world.js';
+import { LogFeed, TIMEOUT, World, browserTest, loadPage, pipelineRunYaml, waitUntil } from './world.js';
 
 /** @type {World} */
 let world;
@@ -76,6 +76,39 @@ describe('the web page', { concurrency: false }, () => {
 
     await page.setViewportSize({ width: 320, height: 640 });
     await waitUntil(page, () => document.querySelector('.graph > svg').clientWidth <= document.querySelector('.graph').clientWidth);
+  });
+
+  browserTest('shows the cause of a failure in the log on the first screen of a laptop', async () => {
+    // The browser's own bars take about 120 of the screen's 768 pixels.
+    const page = await world.open(`/runs/${runs.failed}`, { width: 1366, height: 650 });
+    const cause = await page.locator('.row.bad', { hasText: 'panicked' }).boundingBox();
+    const log = await page.locator('.log').boundingBox();
+    assert.ok(log.y < 325 && log.y + log.height <= 650 && cause.y > log.y && cause.y < 650, JSON.stringify({ log, cause }));
+  });
+
+  browserTest('shows the steps of a running task in one log, and lists those that are still to come', async () => {
+    const feed = await LogFeed.start();
+    const id = await world.submitRun(pipelineRunYaml('stepwise', [['build', [['fetch', 'echo fetched'], ['compile', feed.script], ['pack', 'echo packed']]]]));
+    const page = await world.open(`/runs/${id}`);
+    const waitForLog = (expected) => waitUntil(page, (text) => [...document.querySelectorAll('.section b, .row .text')].map((row) => row.textContent).join() === text, expected);
+    await waitForLog('fetch,fetched,compile');
+    await page.getByRole('list', { name: 'Steps' }).getByRole('listitem').filter({ hasText: /Still to come\s*pack/ }).waitFor();
+    const agentPage = await world.open('/agents/a1');
+    await agentPage.getByRole('link', { name: 'web / stepwise › build' }).waitFor();
+
+    feed.printLines(1, 2);
+    feed.end();
+    await waitForLog('fetch,fetched,compile,line 1,line 2,pack,packed');
+    await page.getByRole('button', { name: /compile.*2 lines/ }).click();
+    await waitForLog('fetch,fetched,compile,pack,packed');
+
+    // The search covers all steps, and opens the section of a match.
+    await page.keyboard.press('Control+f');
+    await page.keyboard.type('line 2');
+    await page.locator('.search [role=status]', { hasText: '1' }).waitFor();
+    await page.keyboard.press('Enter');
+    await page.locator('.row.marked', { hasText: 'line 2' }).waitFor();
+    assert.match(page.url(), /\/build\/compile#L2$/);
   });
 
   browserTest('opens a long log at the linked line and renders only part of it', async () => {

@@ -9,7 +9,8 @@ import { test } from 'node:test';
 import typescript from 'typescript';
 
 import { contrastRatio, ensureContrast, parseAnsi, stripAnsi } from '../../web/page/ansi.js';
-import { formatDuration, formatRelativeTime, formatRemainingTime, quoteArgument, sanitize } from '../../web/page/format.js';
+import { quoteArgument } from '../../web/page/commands.js';
+import { formatDuration, formatRelativeTime, formatRemainingTime, sanitize } from '../../web/page/format.js';
 import { groupByCommit } from '../../web/page/groups.js';
 import { criticalPath, layoutGraph } from '../../web/page/layout.js';
 import { PAGE_MODULES } from '../../web/page/pages.js';
@@ -67,7 +68,7 @@ test('durations, relative times and untrusted names are formatted for display', 
 });
 
 test('a shell reads a quoted argument unchanged', () => {
-  for (const text of ['outer/inner', 'http://[::1]:80', "it's $HOME; `true` #4", '']) {
+  for (const text of ['outer/inner', 'http://[::1]:80', "it's $HOME; `true` #4", 'shop/ci#5', '#5', '']) {
     assert.equal(execFileSync('sh', ['-c', `printf '<%s>' ${quoteArgument(text)}`], { encoding: 'utf8' }), `<${text}>`);
   }
 });

@@ -2,12 +2,14 @@
 
 import { html, useEffect } from './base.js';
 import { post, request } from './api.js';
-import { RelativeTime } from './clocks.js';
+import { Duration, RelativeTime } from './clocks.js';
 import { ActionButton, DenialReasons, ErrorNotice, Loading, NotFound, activeDialog, currentUser, showToast, useApi } from './components.js';
 import { formatBytes, pluralize, sanitize } from './format.js';
+import { formatRevision, qualifiedRunLabel } from './pipeline.js';
 import { PoolList } from './pools.js';
 import { buildPath, currentRoute, navigate } from './route.js';
 import { StatusIcon } from './states.js';
+import { findAttempt, findTask, matrixLabel } from './tasks.js';
 
 /** @typedef {import('api').components['schemas']['Agent']} Agent */
 
@@ -56,6 +58,22 @@ function AgentRow({ agent }) {
     <span class="muted wide">${label}${agent.notReadyBecause && `: ${sanitize(agent.notReadyBecause)}`}</span>
     <span class="load" title="${agent.running} of ${agent.slots} slots"><i style=${{ width: `${usedPercent}%` }} /></span>
     <span class="when figure">${agent.running} of ${agent.slots}</span></a></li>`;
+}
+
+/**
+ * Shows a task of an agent with its repository and run. Until the run is loaded, the row has the name of the TaskRun.
+ * @param {{ attempt: import('api').components['schemas']['AgentAttempt'] }} props
+ */
+function AttemptRow({ attempt }) {
+  /** @type {import('./tasks.js').RunTasks | undefined} */
+  const view = useApi(buildPath('v1', 'runs', attempt.runId, 'tasks')).data;
+  const { task, run } = (view && findTask(view, attempt.taskRun)) ?? {};
+  const taskName = task ? task.name + (task.matrix && run ? ` (${matrixLabel(run)})` : '') : attempt.taskRun;
+  const facts = [view && formatRevision(view.run), view?.run.title || view?.run.commitTitle, attempt.attempt > 1 && `attempt ${attempt.attempt}`];
+  return html`<li><a href=${buildPath('runs', attempt.runId, attempt.taskRun, '-')}><${StatusIcon} status="running" />
+    <span class="name is-whole">${view && `${qualifiedRunLabel(view.run)} › `}${sanitize(taskName)}</span>
+    <span class="muted wide">${sanitize(facts.filter(Boolean).join(' · '))}</span>
+    <span class="when"><${Duration} from=${findAttempt(run)?.startedAt} /></span></a></li>`;
 }
 
 /** @param {{ name: string }} props */
@@ -109,7 +127,7 @@ function AgentDetails({ name }) {
     </p>`}
     <h2>Running tasks</h2>
     ${agent.attempts.length
-      ? html`<ul class="table">${agent.attempts.map((attempt) => html`<li><a href=${buildPath('runs', attempt.runId, attempt.taskRun, '-')}><${StatusIcon} status="running" /><span class="name">${sanitize(attempt.taskRun)}</span><span class="muted wide">attempt ${attempt.attempt}</span></a></li>`)}</ul>`
+      ? html`<ul class="table">${agent.attempts.map((attempt) => html`<${AttemptRow} key=${`${attempt.runId} ${attempt.taskRun} ${attempt.attempt}`} attempt=${attempt} />`)}</ul>`
       : html`<p class="muted">${taskSummary}</p>`}
     <h2>Details</h2>
     <dl class="values">${details.map((detail) => html`<div><dt>${sanitize(/** @type {any} */ (detail)[0])}</dt><dd>${sanitize(/** @type {any} */ (detail)[1])}</dd></div>`)}</dl>

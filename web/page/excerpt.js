@@ -5,6 +5,7 @@ import { html, useLayoutEffect, useState } from './base.js';
 import { stripAnsi } from './ansi.js';
 import { buildQuery, getShared } from './api.js';
 import { sanitize } from './format.js';
+import { findCauseLine } from './lines.js';
 import { buildPath } from './route.js';
 import { statusLabel } from './states.js';
 import { matrixLabel, taskUrlName } from './tasks.js';
@@ -20,12 +21,10 @@ const TAIL_LINES = 5;
 async function fetchExcerpt(view, { task, run, attempt, step }) {
   const stepQuery = { task: run.name || task.name, step: step.name, attempt: attempt.attempt };
   const marks = await getShared(`/v1/runs/${view.run.id}/logs/marks${buildQuery(stepQuery)}`);
-  // An earlier line can look like an error too, such as the output of a test that has passed.
-  const isInExcerpt = (/** @type {{ number: number }} */ error) => marks.excerpt.some((/** @type {{ number: number }} */ line) => line.number === error.number);
-  const errorLine = marks.errors.find(isInExcerpt) ?? marks.errors[0];
+  const causeLine = findCauseLine(marks);
   // If no line looks like an error, show the end of the log.
-  const lines = errorLine ? marks.excerpt : marks.excerpt.slice(-TAIL_LINES);
-  return { key: '', lineNumber: errorLine?.number ?? lines[lines.length - 1]?.number ?? 0, hasErrorLine: Boolean(errorLine), lines };
+  const lines = causeLine ? marks.excerpt : marks.excerpt.slice(-TAIL_LINES);
+  return { key: '', lineNumber: causeLine ?? lines[lines.length - 1]?.number ?? 0, hasErrorLine: Boolean(causeLine), lines };
 }
 
 /** @param {{ view: RunTasks, failedStep?: StepContext }} props */

@@ -113,12 +113,6 @@ export const sanitize = (text) => String(text ?? '').replace(INVISIBLE_CHARACTER
 export const sanitizeLines = (text) => text.split(/\r?\n/).map(sanitize).join('\n');
 
 /**
- * Quotes an argument for a POSIX shell if necessary.
- * @param {string} text
- */
-export const quoteArgument = (text) => (/^[\w./:-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`);
-
-/**
  * Shortens the server's explanation of a wait. Removes the executor name, the approval instructions and the queue
  * position.
  * @param {string} reason

@@ -13,6 +13,16 @@ const CACHE_CAPACITY = 20_000;
 /** Timeout of a long-polling request for new lines, in seconds. */
 const LONG_POLL_SECONDS = 25;
 
+/**
+ * Returns the number of the line that the server's excerpt presents as the cause of a failure, if there is one.
+ * @param {{ errors: { number: number }[], excerpt: { number: number }[] }} marks
+ * @returns {number | undefined}
+ */
+export function findCauseLine({ errors, excerpt }) {
+  // An earlier line can look like an error too, such as the output of a test that has passed.
+  return (errors.find((error) => excerpt.some((line) => line.number === error.number)) ?? errors[0])?.number;
+}
+
 export class LogBuffer {
   /** @param {LogSource} source */
   constructor({ run, task, step, attempt }) {
@@ -36,6 +46,8 @@ export class LogBuffer {
     this.collapsibleGroups = new Map();
     /** @type {ErrorLine[]} */
     this.errors = [];
+    /** @type {number | undefined} */
+    this.causeLine = undefined;
   }
 
   /** @param {Record<string, string | number | boolean | undefined>} params @param {AbortSignal} [signal] */
@@ -63,6 +75,7 @@ export class LogBuffer {
     this.groups = marks.groups;
     this.collapsibleGroups = new Map(this.groups.filter((group) => group.last > group.first + 1).map((group) => [group.first, group]));
     this.errors = marks.errors;
+    this.causeLine = findCauseLine(marks);
     this.total = Math.max(this.total, marks.total);
     return marks;
   }
@@ -80,6 +93,17 @@ export class LogBuffer {
       if (collapses) collapsedUntil = group.last;
       return collapses;
     });
+  }
+
+  /**
+   * Expands or collapses the group that starts at the given line.
+   * @param {number} first
+   */
+  toggleGroup(first) {
+    const others = this.collapsedGroups.filter((group) => group.first !== first);
+    const group = others.length === this.collapsedGroups.length && this.collapsibleGroups.get(first);
+    // The list must not contain a group inside another one.
+    this.collapsedGroups = group ? [...others.filter((other) => other.last < first || other.first > group.last), group].sort((a, b) => a.first - b.first) : others;
   }
 
   /**

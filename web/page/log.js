@@ -1,26 +1,36 @@
-// The log viewer. It renders a sliding window of rows, so it can show logs of any length, and keeps the visible rows in
-// place when rows are added or removed.
+// The log viewer. It shows the steps of a task as sections of one log. It renders a sliding window of rows, so it can
+// show logs of any length, and keeps the visible rows in place when rows are added or removed.
 
 import { stripAnsi } from './ansi.js';
 import { POLL_INTERVAL, connectionLeaseSignal, isTabVisible, sleep } from './api.js';
-import { formatCount, formatDuration } from './format.js';
-import { LogBuffer } from './lines.js';
-import { createElement, createLineText, formatTimestamp, highlightMatches } from './logrow.js';
+import { createElement, createLineRow, highlightMatches, renderHeading } from './logrow.js';
+import { TaskLog, lineAt } from './sections.js';
+import { isFinished } from './states.js';
 
-/** @typedef {{ total: number, live: boolean, top: number, bottom: number, unread: number, isFollowing: boolean, atEnd: boolean, errors: import('./lines.js').ErrorLine[], failure?: Error }} ViewportState */
+/** @typedef {import('./sections.js').Section} Section */
+/** @typedef {import('./tasks.js').Step} Step */
+/** @typedef {[first: number, last: number]} LineRange */
+/**
+ * @typedef {object} ViewportState
+ * @property {number} lineCount the number of lines in the open sections
+ * @property {number} errorCount
+ * @property {number} top the position of the first visible row
+ * @property {number} bottom the position of the last visible row
+ * @property {number} unread the number of lines that have arrived since the user scrolled up
+ * @property {boolean} atEnd
+ * @property {Error} [failure]
+ */
 
 /** Maximum number of rendered rows. */
 const MAX_ROWS = 800;
-/** Maximum number of rendered rows while following a live log. Fewer rows make each update faster. */
-const MAX_FOLLOWED_ROWS = 300;
 /** Number of rows that are added at a time. */
 const BATCH_SIZE = 150;
+/** The sections of this many steps before and after the selected one are open at first. Each costs two requests. */
+const OPEN_NEIGHBOURS = 8;
 /** More rows are loaded when the viewport is this close to the first or last rendered row, in pixels. */
 const LOAD_DISTANCE = 1200;
 /** Maximum distance from the bottom that still counts as the end, in pixels. It allows for a scrollbar that appears. */
 const END_TOLERANCE = 30;
-/** A pause between two lines is labelled if it is longer than this, in milliseconds. */
-const PAUSE_THRESHOLD = 10_000;
 /** Maximum time to wait for groups and error lines before the first rows are shown, in milliseconds. */
 const MARKS_TIMEOUT = 400;
 /** Minimum delay between two requests for new lines, in milliseconds. */
@@ -33,38 +43,45 @@ export const TIMESTAMP_MODES = ['off', 'elapsed', 'clock', 'utc'];
 /**
  * Parses a URL fragment such as `#L12` or `#L12-L34` into the first and last line number.
  * @param {string} hash
- * @returns {[number, number] | undefined}
+ * @returns {LineRange | undefined}
  */
 export function parseLineRange(hash) {
-  const match = /^#L(\d+)(?:-L?(\d+))?$/.exec(hash);
+  const match = /^#L(\d{1,9})(?:-L?(\d{1,9}))?$/.exec(hash);
   if (!match) return undefined;
   const [from, to] = [Number(match[1]), Number(match[2] ?? match[1])];
   return from <= to ? [from, to] : [to, from];
 }
 
+/** @param {Element | null | undefined} row */
+const positionOf = (row) => Number(/** @type {HTMLElement | null | undefined} */ (row)?.dataset.position ?? 0);
+
+/** @param {Step} step */
+const hasFailed = (step) => Boolean(step.startedAt) && isFinished(step.status) && !['succeeded', 'skipped'].includes(step.status);
+
 export class LogViewer {
   /**
    * @param {HTMLElement} scroller
-   * @param {import('./lines.js').LogSource & { startedAt?: string }} source
-   * @param {{ onChange: (state: ViewportState) => void, onSelect: (from: number, to: number) => void }} callbacks
+   * @param {TaskLog['source']} source
+   * @param {{ onChange: (state: ViewportState) => void, onSelect: (step: string, lines: LineRange) => void }} callbacks
    */
   constructor(scroller, source, { onChange, onSelect }) {
     this.scroller = scroller;
     this.container = createElement('div', 'lines');
     this.scroller.replaceChildren(this.container);
-    this.buffer = new LogBuffer(source);
-    this.stepStart = source.startedAt ? Date.parse(source.startedAt) : undefined;
+    this.log = new TaskLog(source);
     this.onChange = onChange;
     this.onSelect = onSelect;
     this.controller = new AbortController();
-    /** @type {[number, number] | undefined} */
-    this.selectedLines = undefined;
+    /**
+     * The positions of the first and last selected line.
+     * @type {LineRange | undefined}
+     */
+    this.selection = undefined;
     this.unread = 0;
-    /** The last line that was appended or counted as unread. The buffer may already contain later lines. */
-    this.lastReportedLine = 0;
     this.timestampMode = 'off';
     this.searchTerm = '';
-    this.isFilling = false;
+    /** Resolves when all requested changes of the rows are done. */
+    this.changes = Promise.resolve();
     /**
      * The state that was last passed to `onChange`.
      * @type {ViewportState | undefined}
@@ -80,156 +97,210 @@ export class LogViewer {
     globalThis.CSS?.highlights?.delete('hit');
   }
 
-  // Scrolling and the window of rendered rows.
-
-  /** The line numbers of the first and last rendered row. */
-  get renderedRange() {
-    const lineNumber = (/** @type {Element | null} */ row) => Number(/** @type {HTMLElement | null} */ (row)?.dataset.line ?? 0);
-    return [lineNumber(this.container.firstElementChild), lineNumber(this.container.lastElementChild)];
+  /**
+   * Runs a function that changes the rows, after all earlier ones have finished. Such functions wait for lines from the
+   * server, and would otherwise overwrite each other's rows.
+   * @param {() => Promise<void>} change
+   */
+  enqueue(change) {
+    const { signal } = this.controller;
+    this.changes = this.changes.then(async () => {
+      if (signal.aborted) return;
+      await change();
+      while (!signal.aborted && await this.addBatch()) { /* Each call adds one batch. */ }
+      this.reportState();
+    }).catch((error) => this.reportState(error));
+    return this.changes;
   }
 
+  // Opening the log, and moving in it.
+
   /**
-   * Opens the log at the selected lines, at the first error of a failed step, or otherwise at the end.
-   * @param {[number, number] | undefined} selectedLines
-   * @param {boolean} hasFailed
+   * Opens the log at a step. Without selected lines, the log of the latest step opens at the end, unless it has failed.
+   * @param {Step[]} steps
+   * @param {string} name
+   * @param {LineRange} [lines]
    */
-  async open(selectedLines, hasFailed) {
-    const { signal } = this.controller;
-    try {
-      const marksLoaded = this.buffer.fetchMarks().then(() => true, () => false);
-      const initialQuery = selectedLines ? { around: selectedLines[0], lines: 2 * BATCH_SIZE } : { tail: BATCH_SIZE };
-      await this.buffer.fetchLines(initialQuery, signal);
-      const hasMarks = await Promise.race([marksLoaded, sleep(MARKS_TIMEOUT, signal).then(() => false)]);
-      const errorLine = hasFailed ? this.buffer.errors[0]?.number : undefined;
-      this.selectedLines = selectedLines;
-      const target = selectedLines?.[0] ?? errorLine;
-      if (hasMarks && !this.buffer.live) this.buffer.collapseGroups([...(selectedLines ?? []), ...this.buffer.errors.slice(0, 1).map((entry) => entry.number)]);
-      await (target ? this.showLine(target) : this.showEnd());
-      const row = selectedLines && this.findRow(selectedLines[0]);
+  open(steps, name, lines) {
+    this.log.setSteps(steps);
+    const { sections } = this.log;
+    const target = this.log.findSection(name) ?? sections[0];
+    const targetIndex = sections.indexOf(target);
+    for (const [index, section] of sections.entries()) {
+      const isNear = Math.abs(index - targetIndex) <= OPEN_NEIGHBOURS || !isFinished(section.step.status);
+      section.isOpen = section === target || (section.isOpen && isNear);
+    }
+    return this.enqueue(async () => {
+      await Promise.all(sections.filter((section) => section.isOpen).map((section) => this.load(section, section === target ? lines : undefined)));
+      this.log.includeNewLines();
+      const isLatest = !sections.slice(targetIndex + 1).some(({ step }) => step.startedAt && !step.sidecar);
+      await (isLatest && !lines && !hasFailed(target.step) ? this.renderEnd() : this.renderStep(target, lines));
+      const row = lines && this.findRow(target.start + lines[0]);
       if (row) {
         row.tabIndex = -1;
         row.focus({ preventScroll: true });
       }
-      if (!hasMarks) marksLoaded.then((succeeded) => succeeded && !signal.aborted && this.reportState());
-      if (this.buffer.live) this.follow();
-    } catch (errorLine) {
-      if (!signal.aborted) this.reportState(/** @type {Error} */ (errorLine));
-    }
+      this.followOpenSections();
+    });
   }
 
   /**
-   * Scrolls a line to the centre of the viewport, and loads the rows around it if necessary.
-   * @param {number} line
+   * Fetches the first lines to show of a section, and collapses its groups.
+   * @param {Section} section
+   * @param {LineRange} [lines] the lines to show, instead of the last ones
    */
-  async showLine(line) {
+  async load({ step, buffer }, lines) {
+    if (!step.startedAt) return;
     const { signal } = this.controller;
-    const target = Math.min(Math.max(1, line), Math.max(1, this.buffer.total));
-    if (!this.findRow(target)) {
-      const group = this.buffer.collapsedGroupAt(target);
-      if (group && group.first !== target) this.buffer.collapsedGroups = this.buffer.collapsedGroups.filter((candidate) => candidate !== group);
-      const rows = [...this.buffer.rowNumbers(target - 1, BATCH_SIZE, -1), ...this.buffer.rowNumbers(target, BATCH_SIZE, 1)];
-      await this.buffer.ensureCached(rows, signal);
-      if (signal.aborted) return;
-      this.container.replaceChildren(...rows.map((row) => this.createRow(row)));
-    }
-    const row = this.findRow(target);
-    if (row) {
-      const middle = (this.scroller.clientHeight - row.offsetHeight) / 2;
-      this.scroller.scrollTop += row.getBoundingClientRect().top - this.scroller.getBoundingClientRect().top - middle;
-    }
-    this.highlightSelection();
-    await this.fillWindow();
+    const marksLoaded = buffer.fetchMarks().then(() => true, () => false);
+    await buffer.fetchLines(lines ? { around: lines[0], lines: 2 * BATCH_SIZE } : { tail: BATCH_SIZE }, signal);
+    const hasMarks = await Promise.race([marksLoaded, sleep(MARKS_TIMEOUT, signal).then(() => false)]);
+    if (!hasMarks) marksLoaded.then(() => this.enqueue(async () => this.highlightRows()));
+    else if (!buffer.live) buffer.collapseGroups([...(lines ?? []), buffer.causeLine ?? 0]);
   }
 
-  async showEnd() {
-    const { signal } = this.controller;
-    const rows = this.buffer.rowNumbers(this.buffer.total, BATCH_SIZE, -1);
-    await this.buffer.ensureCached(rows, signal);
-    if (signal.aborted) return;
-    if (this.renderedRange[1] !== rows[rows.length - 1] || !rows.length) {
-      this.container.replaceChildren(...rows.map((row) => this.createRow(row)));
-    }
-    this.scrollToBottom();
-    this.highlightSelection();
-    await this.fillWindow();
+  /**
+   * Shows the given lines of a step and selects them. Without lines, it shows the cause of a failed step, the latest
+   * output of a running step, or else the step's heading.
+   * @param {string} name
+   * @param {LineRange} [lines]
+   */
+  showStep(name, lines) {
+    return this.enqueue(async () => {
+      const section = this.log.findSection(name);
+      if (!section) return;
+      if (!section.isOpen) await this.setOpen(section, true);
+      await this.renderStep(section, lines);
+    });
   }
 
-  scrollToBottom() {
+  /** @param {number} position */
+  showPosition(position) {
+    return this.enqueue(() => this.renderPosition(position));
+  }
+
+  showEnd() {
+    return this.enqueue(() => this.renderEnd());
+  }
+
+  /** @param {Section} section @param {LineRange} [lines] */
+  async renderStep({ start, end, step, buffer }, lines) {
+    this.selection = lines && [start + Math.max(1, lines[0]), start + lines[1]];
+    if (this.selection) {
+      if (!this.isInView(this.selection[0])) await this.renderPosition(Math.min(this.selection[0], end));
+    } else if (hasFailed(step)) {
+      await this.renderPosition(buffer.causeLine ? start + buffer.causeLine : end);
+    } else if (step.status === 'running' && !step.sidecar) {
+      await this.renderEnd();
+    } else {
+      await this.renderPosition(start);
+    }
+    this.highlightRows();
+  }
+
+  /**
+   * Scrolls a line to the centre of the viewport, or a heading to its top.
+   * @param {number} position
+   */
+  async renderPosition(position) {
+    const { buffer, start } = this.log.sectionAt(position);
+    const group = buffer.collapsedGroupAt(lineAt(position));
+    if (group && group.first !== lineAt(position)) {
+      buffer.toggleGroup(group.first);
+      this.findRow(start + group.first)?.remove();
+    }
+    await this.renderRows(this.log.rowsAround(position, BATCH_SIZE, BATCH_SIZE));
+    const row = this.findRow(position);
+    if (!row) return;
+    const distance = lineAt(position) ? (this.scroller.clientHeight - row.offsetHeight) / 2 : 0;
+    this.scroller.scrollTop += row.getBoundingClientRect().top - this.scroller.getBoundingClientRect().top - distance;
+  }
+
+  async renderEnd() {
+    await this.renderRows(this.log.rows(this.log.lastRow, BATCH_SIZE, -1));
     this.unread = 0;
     this.scroller.scrollTop = this.scroller.scrollHeight;
-    this.reportState();
   }
 
-  get isAtEnd() {
-    const { scrollTop, scrollHeight, clientHeight } = this.scroller;
-    const last = this.renderedRange[1];
-    const end = this.lastReportedLine || this.buffer.total;
-    return scrollHeight - scrollTop - clientHeight < END_TOLERANCE && (last === 0 || this.buffer.rowNumbers(end, 1, -1)[0] <= last);
-  }
+  // The window of rendered rows.
 
-  /** Adds rows until there are enough above and below the viewport. */
-  async fillWindow() {
-    if (this.isFilling) return;
-    this.isFilling = true;
-    try {
-      while (!this.controller.signal.aborted && await this.addBatch()) { /* Each call adds one batch. */ }
-    } catch (error) {
-      if (!this.controller.signal.aborted) this.reportState(/** @type {Error} */ (error));
+  /**
+   * Replaces the rendered rows. It reuses the existing elements, so that selected text and the focus are kept, and
+   * holds a row at its place on the screen.
+   * @param {number[]} positions
+   * @param {{ anchor?: number, stale?: number[] }} [options] `anchor` is the row to hold, by default the first visible
+   *   one. The rows in `stale` are created again.
+   */
+  async renderRows(positions, { anchor, stale = [] } = {}) {
+    const elements = new Map([...this.container.children].map((row) => [positionOf(row), /** @type {HTMLElement} */ (row)]));
+    for (const position of stale) elements.delete(position);
+    await this.log.ensureCached(positions.filter((position) => !elements.has(position)), this.controller.signal);
+    const held = anchor ?? positionOf(this.rowAt(0));
+    const previousTop = this.findRow(held)?.getBoundingClientRect().top;
+    const rows = positions.map((position) => elements.get(position) ?? this.createRow(position));
+    const kept = new Set(/** @type {Element[]} */ (rows));
+    for (const row of [...this.container.children]) if (!kept.has(row)) row.remove();
+    let next = this.container.firstElementChild;
+    for (const [index, row] of rows.entries()) {
+      if (!lineAt(positions[index])) renderHeading(row, this.log.sectionAt(positions[index]));
+      if (row === next) next = row.nextElementSibling;
+      else this.container.insertBefore(row, next);
     }
-    this.isFilling = false;
-    if (!this.controller.signal.aborted) this.reportState();
+    const top = this.findRow(held)?.getBoundingClientRect().top;
+    if (top !== undefined && previousTop !== undefined && top !== previousTop) this.scroller.scrollTop += top - previousTop;
+  }
+
+  get renderedPositions() {
+    return [...this.container.children].map(positionOf);
   }
 
   /** Adds one batch of rows above or below the window. Returns false if no more rows are needed. */
   async addBatch() {
     const { scrollTop, scrollHeight, clientHeight } = this.scroller;
-    const [first, last] = this.renderedRange;
+    const { firstElementChild: first, lastElementChild: last } = this.container;
     // An empty or hidden log has no space to fill.
     if (!first || !clientHeight) return false;
-    const above = scrollTop < LOAD_DISTANCE ? this.buffer.rowNumbers(first - 1, BATCH_SIZE, -1) : [];
-    const group = this.buffer.collapsedGroupAt(last);
-    const after = (group ? group.last : last) + 1;
+    const above = scrollTop < LOAD_DISTANCE ? this.log.rows(positionOf(first), BATCH_SIZE + 1, -1).slice(0, -1) : [];
     const isShort = scrollHeight - scrollTop - clientHeight < LOAD_DISTANCE;
-    const below = !above.length && isShort ? this.buffer.rowNumbers(after, BATCH_SIZE, 1) : [];
+    const below = !above.length && isShort ? this.log.rows(positionOf(last), BATCH_SIZE + 1, 1).slice(1) : [];
     if (!above.length && !below.length) return false;
-    await this.buffer.ensureCached([...above, ...below], this.controller.signal);
-    // The window may have moved while the lines were being fetched.
-    const [firstNow, lastNow] = this.renderedRange;
-    if (first !== firstNow || last !== lastNow) return true;
-    this.preserveScrollPosition(() => {
-      this.container.prepend(...above.map((row) => this.createRow(row)));
-      this.container.append(...below.map((row) => this.createRow(row)));
-      this.trimRows(above.length > 0);
-    });
+    const positions = [...above, ...this.renderedPositions, ...below];
+    await this.renderRows(above.length ? positions.slice(0, MAX_ROWS) : positions.slice(-MAX_ROWS));
     return true;
   }
 
-  /**
-   * Removes the rows that exceed the limit, from the bottom if `atEnd` is true and otherwise from the top.
-   * @param {boolean} atEnd
-   * @param {number} [limit]
-   */
-  trimRows(atEnd, limit = MAX_ROWS) {
-    while (this.container.childElementCount > limit) (atEnd ? this.container.lastElementChild : this.container.firstElementChild)?.remove();
+  /** @param {number} position */
+  createRow(position) {
+    const row = lineAt(position) ? createLineRow(this.log.sectionAt(position), lineAt(position), this.timestampMode) : createElement('div', 'section');
+    row.dataset.position = String(position);
+    this.highlightRow(row);
+    return row;
+  }
+
+  highlightRows() {
+    for (const row of this.container.children) this.highlightRow(row);
+  }
+
+  /** @param {Element} row */
+  highlightRow(row) {
+    const position = positionOf(row);
+    const [from, to] = this.selection ?? [0, -1];
+    row.classList.toggle('marked', position >= from && position <= to);
+    row.classList.toggle('bad', this.log.sectionAt(position).buffer.errors.some((error) => error.number === lineAt(position)));
+  }
+
+  /** @param {number} position */
+  findRow(position) {
+    return /** @type {HTMLElement | null} */ (this.container.querySelector(`[data-position="${position}"]`));
   }
 
   /**
-   * Calls a function that changes the rows, and keeps the first visible row at its position on the screen.
-   * @param {() => void} change
+   * Returns the first row that extends below a distance from the top of the viewport, using a binary search.
+   * @param {number} distance in pixels
+   * @returns {Element | undefined}
    */
-  preserveScrollPosition(change) {
-    const top = this.scroller.getBoundingClientRect().top;
-    const anchor = this.rowAt(top);
-    const previousTop = anchor?.getBoundingClientRect().top ?? 0;
-    change();
-    if (anchor?.isConnected) this.scroller.scrollTop += anchor.getBoundingClientRect().top - previousTop;
-  }
-
-  /**
-   * Returns the first row that extends below the given y coordinate, using a binary search.
-   * @param {number} top
-   */
-  rowAt(top) {
+  rowAt(distance) {
+    const top = this.scroller.getBoundingClientRect().top + distance;
     const rows = this.container.children;
     let [low, high] = [0, rows.length - 1];
     while (low < high) {
@@ -237,19 +308,29 @@ export class LogViewer {
       if (rows[middle].getBoundingClientRect().bottom > top) high = middle;
       else low = middle + 1;
     }
-    return /** @type {HTMLElement | undefined} */ (rows[low]);
+    return rows[low];
+  }
+
+  /** @param {number} position */
+  isInView(position) {
+    const row = this.findRow(position)?.getBoundingClientRect();
+    const bounds = this.scroller.getBoundingClientRect();
+    return Boolean(row && row.top >= bounds.top && row.bottom <= bounds.bottom);
+  }
+
+  get isAtEnd() {
+    const { scrollTop, scrollHeight, clientHeight } = this.scroller;
+    const last = this.container.lastElementChild;
+    return scrollHeight - scrollTop - clientHeight < END_TOLERANCE && (!last || positionOf(last) >= this.log.lastRow);
   }
 
   onScroll() {
     if (this.isFramePending) return;
     this.isFramePending = true;
-    requestAnimationFrame(() => {
+    requestAnimationFrame(() => this.enqueue(async () => {
       this.isFramePending = false;
-      if (this.controller.signal.aborted) return;
       if (this.isAtEnd) this.unread = 0;
-      this.reportState();
-      this.fillWindow();
-    });
+    }));
   }
 
   /**
@@ -257,14 +338,11 @@ export class LogViewer {
    * @param {Error} [failure]
    */
   reportState(failure) {
-    const top = this.scroller.getBoundingClientRect().top;
-    const anchor = this.rowAt(top);
-    const last = this.rowAt(top + this.scroller.clientHeight - 4);
-    const { total, live, errors } = this.buffer;
-    const lineNumber = (/** @type {HTMLElement | undefined} */ row) => Number(row?.dataset.line ?? 0);
-    const atEnd = this.isAtEnd;
+    if (this.controller.signal.aborted) return;
+    const { size, sections, errors } = this.log;
+    const [top, bottom] = [this.rowAt(1), this.rowAt(this.scroller.clientHeight - 4)].map(positionOf);
     /** @type {ViewportState} */
-    const state = { total, live, errors, failure, top: lineNumber(anchor), bottom: lineNumber(last), unread: this.unread, isFollowing: live && atEnd, atEnd };
+    const state = { lineCount: size - sections.length, errorCount: errors.length, failure, top, bottom, unread: this.unread, atEnd: this.isAtEnd };
     const hasChanged = Object.entries(state).some(([name, value]) => value !== this.reportedState?.[/** @type {keyof ViewportState} */ (name)]);
     this.reportedState = state;
     if (hasChanged) this.onChange(state);
@@ -273,128 +351,62 @@ export class LogViewer {
 
   // Following a live log.
 
-  async follow() {
+  /**
+   * Shows new steps and lines. They scroll into view if the viewport is at the end, and otherwise count as unread.
+   * @param {Step[]} [steps]
+   */
+  update(steps = []) {
+    return this.enqueue(async () => {
+      const wasAtEnd = this.isAtEnd;
+      const previousSize = this.log.size;
+      this.log.setSteps(steps);
+      this.unread += this.log.includeNewLines();
+      this.followOpenSections();
+      if (wasAtEnd && this.log.size > previousSize) return this.renderEnd();
+      const rendered = this.renderedPositions;
+      const anchor = positionOf(this.rowAt(0));
+      const before = Math.max(0, rendered.indexOf(anchor));
+      return this.renderRows(this.log.rowsAround(anchor, before, Math.max(0, rendered.length - before - 1)));
+    });
+  }
+
+  followOpenSections() {
+    for (const section of this.log.sections) {
+      if (section.isOpen && section.step.startedAt && section.buffer.live && !section.isFollowed) this.follow(section);
+    }
+  }
+
+  /**
+   * Fetches the new lines of a section until its step ends, or until the user closes it.
+   * @param {Section} section
+   */
+  async follow(section) {
     const { signal } = this.controller;
-    this.lastReportedLine = this.isAtEnd ? this.renderedRange[1] : this.buffer.total;
-    while ((this.buffer.live || this.lastReportedLine < this.buffer.total) && !signal.aborted) {
+    const { buffer } = section;
+    section.isFollowed = true;
+    while (section.isOpen && (buffer.live || section.length < buffer.total) && !signal.aborted) {
       try {
         if (!isTabVisible.get()) {
           await sleep(1000, signal);
           continue;
         }
         const lease = connectionLeaseSignal();
-        const isLongPoll = !lease.aborted;
+        // Several sidecars run at the same time, and could occupy all connections of the browser.
+        const isLongPoll = !lease.aborted && !section.step.sidecar;
         const tail = this.isAtEnd ? BATCH_SIZE : 1;
-        await this.buffer.fetchLines({ from: this.lastReportedLine + 1, wait: isLongPoll, tail }, isLongPoll ? AbortSignal.any([signal, lease]) : signal);
+        await buffer.fetchLines({ from: section.length + 1, wait: isLongPoll, tail }, isLongPoll ? AbortSignal.any([signal, lease]) : signal);
         const renderStart = performance.now();
-        await this.handleNewLines();
-        await sleep(isLongPoll ? Math.max(MIN_UPDATE_DELAY, RENDER_TIME_FACTOR * (performance.now() - renderStart)) : POLL_INTERVAL, signal);
+        await this.update();
+        if (buffer.live) await sleep(isLongPoll ? Math.max(MIN_UPDATE_DELAY, RENDER_TIME_FACTOR * (performance.now() - renderStart)) : POLL_INTERVAL, signal);
       } catch {
         // The connection banner already reports the outage, so retry silently.
         await sleep(2000, signal);
       }
     }
-    if (signal.aborted) return;
-    await this.buffer.fetchMarks().catch(() => {});
-    this.reportState();
-  }
-
-  /** Appends new lines if the viewport is at the end of the log, and otherwise counts them as unread. */
-  async handleNewLines() {
-    const [previousTotal, total] = [this.lastReportedLine, this.buffer.total];
-    const isAtEnd = this.isAtEnd;
-    if (total === previousTotal) return;
-    this.lastReportedLine = total;
-    if (!isAtEnd) {
-      this.unread += total - previousTotal;
-      this.reportState();
-      return;
-    }
-    const rows = this.buffer.rowNumbers(total, Math.min(total - previousTotal, BATCH_SIZE), -1);
-    await this.buffer.ensureCached(rows, this.controller.signal);
-    // Some of these rows may have been rendered while the lines were being fetched.
-    const last = this.renderedRange[1];
-    if (rows[0] > last + 1) this.container.replaceChildren();
-    this.container.append(...rows.filter((row) => row > last).map((row) => this.createRow(row)));
-    this.trimRows(false, MAX_FOLLOWED_ROWS);
-    this.scrollToBottom();
-  }
-
-  // Rendering and selecting rows.
-
-  /** @param {number} line */
-  findRow(line) {
-    return /** @type {HTMLElement | null} */ (this.container.querySelector(`[data-line="${line}"]`));
-  }
-
-  /** @param {number} number */
-  createRow(number) {
-    const line = this.buffer.cache.get(number) ?? { number, time: '', stream: '', text: '', more: 0 };
-    const group = this.buffer.collapsedGroupAt(number);
-    const foldableGroup = group ?? this.buffer.collapsibleGroups.get(number);
-    const row = createElement('div', 'row');
-    row.dataset.line = String(number);
-    row.append(createElement('span', 'number', String(number)));
-    if (this.timestampMode !== 'off') row.append(createElement('span', 'at', formatTimestamp(line, this.timestampMode, this.stepStart)));
-    if (foldableGroup) {
-      const lineCount = formatCount(foldableGroup.last - foldableGroup.first - 1);
-      const fold = createElement('button', 'fold', `${group ? '▸' : '▾'} ${foldableGroup.title || 'Group'}${group ? ` (${lineCount} lines)` : ''}`);
-      fold.setAttribute('aria-expanded', String(!group));
-      row.append(fold);
-    } else {
-      row.append(createLineText(line));
-    }
-    const previousLine = this.buffer.cache.get(number - 1);
-    const gap = previousLine?.time && line.time ? Date.parse(line.time) - Date.parse(previousLine.time) : 0;
-    if (gap > PAUSE_THRESHOLD) {
-      row.classList.add('late');
-      row.append(createElement('span', 'gap', `after a pause of ${formatDuration(gap)}`));
-    }
-    if (this.buffer.errors.some((error) => error.number === number)) row.classList.add('bad');
-    if (this.selectedLines && number >= this.selectedLines[0] && number <= this.selectedLines[1]) row.classList.add('marked');
-    return row;
-  }
-
-  /** Renders all rows again without changing the scroll position. */
-  async redraw() {
-    const renderedLines = () => [...this.container.children].map((row) => Number(/** @type {HTMLElement} */ (row).dataset.line));
-    // Rendered lines may have been evicted from the cache by newer lines.
-    await this.buffer.ensureCached(renderedLines(), this.controller.signal);
-    const rows = renderedLines();
-    const anchor = this.rowAt(this.scroller.getBoundingClientRect().top);
-    const [line, previousTop] = [Number(anchor?.dataset.line), anchor?.getBoundingClientRect().top ?? 0];
-    this.container.replaceChildren(...rows.map((row) => this.createRow(row)));
-    const newRow = this.findRow(line);
-    if (newRow) this.scroller.scrollTop += newRow.getBoundingClientRect().top - previousTop;
-    if (this.searchTerm) highlightMatches(this.container, this.searchTerm);
-  }
-
-  /** @param {string} mode */
-  setTimestampMode(mode) {
-    this.timestampMode = mode;
-    this.redraw();
-  }
-
-  /** @param {[number, number] | undefined} selectedLines */
-  async selectLines(selectedLines) {
-    this.selectedLines = selectedLines;
-    this.highlightSelection();
-    if (selectedLines && !this.isInView(selectedLines[0])) await this.showLine(selectedLines[0]);
-  }
-
-  /** @param {number} line */
-  isInView(line) {
-    const row = this.findRow(line)?.getBoundingClientRect();
-    const bounds = this.scroller.getBoundingClientRect();
-    return Boolean(row && row.top >= bounds.top && row.bottom <= bounds.bottom);
-  }
-
-  highlightSelection() {
-    const [from, to] = this.selectedLines ?? [0, 0];
-    for (const row of this.container.children) {
-      const line = Number(/** @type {HTMLElement} */ (row).dataset.line);
-      row.classList.toggle('marked', line >= from && line <= to);
-    }
+    section.isFollowed = false;
+    if (signal.aborted || buffer.live) return;
+    await buffer.fetchMarks().catch(() => {});
+    this.enqueue(async () => this.highlightRows());
   }
 
   // User actions.
@@ -402,47 +414,48 @@ export class LogViewer {
   /** @param {MouseEvent} event */
   onClick(event) {
     const target = /** @type {HTMLElement} */ (event.target);
-    const line = Number(target.closest('[data-line]')?.getAttribute('data-line'));
+    const position = positionOf(target.closest('[data-position]'));
+    const section = this.log.sectionAt(position);
     if (target.matches('.number')) {
       event.preventDefault();
-      const from = event.shiftKey && this.selectedLines ? this.selectedLines[0] : line;
-      this.onSelect(Math.min(from, line), Math.max(from, line));
+      // A link names one step, so a selection cannot span several.
+      const from = event.shiftKey && this.selection && this.log.sectionAt(this.selection[0]) === section ? this.selection[0] : position;
+      this.onSelect(section.step.name, [lineAt(Math.min(from, position)), lineAt(Math.max(from, position))]);
+    } else if (target.closest('.section button')) {
+      this.enqueue(async () => {
+        await this.setOpen(section, !section.isOpen);
+        await this.renderRows(this.log.rowsAround(position, BATCH_SIZE, BATCH_SIZE), { anchor: position });
+      });
     } else if (target.matches('.fold')) {
-      this.toggleGroup(line);
+      this.enqueue(async () => {
+        section.buffer.toggleGroup(lineAt(position));
+        await this.renderRows(this.log.rowsAround(position, BATCH_SIZE, BATCH_SIZE), { anchor: position, stale: [position] });
+        this.findRow(position)?.querySelector('button')?.focus({ preventScroll: true });
+      });
     } else if (target.matches('.more')) {
-      this.expandLine(line);
+      this.enqueue(async () => {
+        await section.buffer.fetchLines({ from: lineAt(position), lines: 1, width: 200_000 }, this.controller.signal);
+        await this.renderRows(this.renderedPositions, { stale: [position] });
+      });
     }
   }
 
   /**
-   * Expands or collapses the group that starts at the given line.
-   * @param {number} first
+   * Opens or closes a section. The caller must render the rows afterwards.
+   * @param {Section} section
+   * @param {boolean} isOpen
    */
-  async toggleGroup(first) {
-    const group = this.buffer.collapsedGroups.find((candidate) => candidate.first === first);
-    const { collapsedGroups, groups } = this.buffer;
-    this.buffer.collapsedGroups = group
-      ? collapsedGroups.filter((candidate) => candidate !== group)
-      : [...collapsedGroups, ...groups.filter((candidate) => candidate.first === first)].sort((a, b) => a.first - b.first);
-    const rows = this.buffer.rowNumbers(this.renderedRange[0], MAX_ROWS / 2, 1);
-    await this.buffer.ensureCached(rows, this.controller.signal);
-    const top = this.findRow(first)?.getBoundingClientRect().top ?? 0;
-    this.container.replaceChildren(...rows.map((row) => this.createRow(row)));
-    const newRow = this.findRow(first);
-    if (newRow) {
-      this.scroller.scrollTop += newRow.getBoundingClientRect().top - top;
-      newRow.querySelector('button')?.focus({ preventScroll: true });
-    }
-    this.fillWindow();
+  async setOpen(section, isOpen) {
+    if (isOpen && section.buffer.live) await this.load(section);
+    section.isOpen = isOpen;
+    this.log.includeNewLines();
+    this.followOpenSections();
   }
 
-  /**
-   * Fetches and shows more of a truncated line.
-   * @param {number} number
-   */
-  async expandLine(number) {
-    await this.buffer.fetchLines({ from: number, lines: 1, width: 200_000 }, this.controller.signal);
-    this.findRow(number)?.replaceWith(this.createRow(number));
+  /** @param {string} mode */
+  setTimestampMode(mode) {
+    this.timestampMode = mode;
+    return this.enqueue(() => this.renderRows(this.renderedPositions, { stale: this.renderedPositions }));
   }
 
   /**
@@ -456,9 +469,11 @@ export class LogViewer {
 
   /** Returns the text of the selected lines without escape sequences. */
   selectedText() {
-    const [from, to] = this.selectedLines ?? [0, -1];
+    if (!this.selection) return '';
+    const [from, to] = this.selection;
+    const { buffer, end } = this.log.sectionAt(from);
     const lines = [];
-    for (let line = from; line <= to; line += 1) lines.push(stripAnsi(this.buffer.cache.get(line)?.text ?? ''));
+    for (let position = from; position <= Math.min(to, end); position += 1) lines.push(stripAnsi(buffer.cache.get(lineAt(position))?.text ?? ''));
     return lines.join('\n');
   }
 }

@@ -1,12 +1,17 @@
-// Creates the DOM elements inside the rows of the log viewer, and highlights search matches in them.
+// Creates the rows of the log viewer, and highlights search matches in them.
 
+import { html, render } from './base.js';
 import { ensureContrast, parseAnsi } from './ansi.js';
-import { formatCount } from './format.js';
+import { formatCount, formatDuration, pluralize, sanitize } from './format.js';
+import { StatusBadge, statusLabel } from './states.js';
 
 /** @typedef {import('./lines.js').Line} Line */
+/** @typedef {import('./sections.js').Section} Section */
 
 /** Maximum number of search matches that are highlighted at the same time. */
 const MAX_HIGHLIGHTS = 2000;
+/** A pause between two lines is labelled if it is longer than this, in milliseconds. */
+const PAUSE_THRESHOLD = 10_000;
 
 /** @param {string} tag @param {string} classes @param {string} [text] */
 export function createElement(tag, classes, text) {
@@ -17,10 +22,57 @@ export function createElement(tag, classes, text) {
 }
 
 /**
+ * Fills or updates the heading of a step's section. Its button opens and closes the section.
+ * @param {HTMLElement} row
+ * @param {Section} section
+ */
+export function renderHeading(row, { step, isOpen, length, buffer }) {
+  const { name, status, startedAt, endedAt, sidecar } = step;
+  const hasRun = Boolean(startedAt) && status !== 'skipped';
+  const size = length ? pluralize(length, 'line') : `no output${buffer.live ? ' yet' : ''}`;
+  const facts = hasRun
+    ? [sidecar && 'sidecar', startedAt && endedAt && formatDuration(Date.parse(endedAt) - Date.parse(startedAt)), isOpen && size]
+    : [statusLabel(status).toLowerCase()];
+  render(html`<button aria-expanded=${startedAt ? String(isOpen) : undefined} disabled=${!startedAt}>
+    <${StatusBadge} status=${status} short=${true} /><b>${sanitize(name)}</b> <span class="muted">${facts.filter(Boolean).join(' · ')}</span></button>`, row);
+}
+
+/**
+ * Creates the row of a line, or of a collapsed group that starts at this line.
+ * @param {Section} section
+ * @param {number} number
+ * @param {string} timestampMode
+ */
+export function createLineRow({ step, buffer }, number, timestampMode) {
+  const line = buffer.cache.get(number) ?? { number, time: '', stream: '', text: '', more: 0 };
+  const group = buffer.collapsedGroupAt(number);
+  const foldableGroup = group ?? buffer.collapsibleGroups.get(number);
+  const row = createElement('div', 'row');
+  row.dataset.line = String(number);
+  row.append(createElement('span', 'number', String(number)));
+  if (timestampMode !== 'off') row.append(createElement('span', 'at', formatTimestamp(line, timestampMode, Date.parse(step.startedAt ?? line.time))));
+  if (foldableGroup) {
+    const lineCount = formatCount(foldableGroup.last - foldableGroup.first - 1);
+    const fold = createElement('button', 'fold', `${group ? '▸' : '▾'} ${foldableGroup.title || 'Group'}${group ? ` (${lineCount} lines)` : ''}`);
+    fold.setAttribute('aria-expanded', String(!group));
+    row.append(fold);
+  } else {
+    row.append(createLineText(line));
+  }
+  const previousLine = buffer.cache.get(number - 1);
+  const gap = previousLine?.time && line.time ? Date.parse(line.time) - Date.parse(previousLine.time) : 0;
+  if (gap > PAUSE_THRESHOLD) {
+    row.classList.add('late');
+    row.append(createElement('span', 'gap', `after a pause of ${formatDuration(gap)}`));
+  }
+  return row;
+}
+
+/**
  * Creates the element with the coloured text of a log line. A truncated line ends with a button that loads the rest.
  * @param {Line} line
  */
-export function createLineText(line) {
+function createLineText(line) {
   const element = createElement('span', 'text');
   for (const segment of parseAnsi(line.text.replace(/^::error[^:]*::/, 'Error: '))) {
     if (!segment.classes && !segment.colour && !segment.background) {
@@ -48,14 +100,14 @@ export function createLineText(line) {
  * Formats the timestamp of a log line as UTC, as local time, or as the time since the step started.
  * @param {Line} line
  * @param {string} mode `utc`, `clock` or `elapsed`
- * @param {number} [stepStart] in milliseconds since the Unix epoch
+ * @param {number} stepStart in milliseconds since the Unix epoch
  */
-export function formatTimestamp(line, mode, stepStart) {
+function formatTimestamp(line, mode, stepStart) {
   if (!line.time) return '';
   const time = Date.parse(line.time);
   if (mode === 'utc') return new Date(time).toISOString().slice(11, 23);
   if (mode === 'clock') return new Date(time).toTimeString().slice(0, 8);
-  const seconds = Math.max(0, time - (stepStart ?? time)) / 1000;
+  const seconds = Math.max(0, time - stepStart) / 1000;
   return `+${Math.floor(seconds / 60)}:${(seconds % 60).toFixed(1).padStart(4, '0')}`;
 }
 

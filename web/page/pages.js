@@ -10,6 +10,7 @@ export const PAGE_MODULES = {
   run: [
     'run.js', 'actions.js', 'activity.js', 'ansi.js', 'excerpt.js', 'files.js', 'graph.js', 'layout.js', 'lines.js', 'log.js',
     'logrow.js', 'pane.js', 'tasklist.js', 'tasks.js', 'artifacts.js', 'criticalpath.js', 'cacheuse.js', 'reproduce.js',
+    'commands.js', 'sections.js',
   ],
   repository: ['repository.js'],
   refs: ['refs.js'],
@@ -24,7 +25,7 @@ export const PAGE_MODULES = {
   artifacts: ['artifacts.js'],
   schedules: ['schedules.js'],
   wall: ['wall.js'],
-  agents: ['agents.js', 'pools.js'],
+  agents: ['agents.js', 'pools.js', 'tasks.js'],
   queue: ['queue.js'],
   quotas: ['quotas.js', 'chart.js'],
   caches: ['caches.js'],

@@ -1,4 +1,4 @@
-// The page of one run: its status, the cause of a failure, its tasks, and the log of the selected step. On narrow
+// The page of one run: its status, the cause of a failure, its tasks, and the log of the selected task. On narrow
 // screens, the log is shown as a separate page.
 
 import { createStore, html, useEffect, useLayoutEffect, useRef, useState } from './base.js';
@@ -27,8 +27,8 @@ import { EVENT_KINDS, applyEvent, defaultStep, findAttempt, findFailedStep, find
 
 /** Minimum interval between two renders that are caused by events, in milliseconds. */
 const MIN_RENDER_INTERVAL = 250;
-/** Minimum time for which a step's log is shown before the page advances to another step, in milliseconds. */
-const MIN_STEP_DISPLAY_TIME = 1500;
+/** Minimum time for which a task's log is shown before the page advances to another task, in milliseconds. */
+const MIN_TASK_DISPLAY_TIME = 1500;
 /** Interval at which a hidden tab polls the run to update its title, in milliseconds. */
 const HIDDEN_POLL_INTERVAL = 15_000;
 
@@ -172,7 +172,7 @@ function RunLayout({ view, selection, isExplicit }) {
   const isMember = !view.isPublic;
   const canChange = !useDenialReason(run.namespace)('rerunRun') && isMember;
   const isSideBySide = isWideScreen.use();
-  const displayed = useDisplayedStep(view, selection, isExplicit);
+  const displayed = useDisplayedTask(view, selection, isExplicit);
   useShortcuts([
     { keys: 'R', description: 'Rerun', action: () => canChange && !isLive && confirmRerun(run) },
     { keys: 'X', description: 'Cancel the run', action: () => canChange && isLive && confirmCancel(run) },
@@ -180,7 +180,8 @@ function RunLayout({ view, selection, isExplicit }) {
   ]);
   return html`<div class="run ${isExplicit ? 'is-named' : ''}">
     <${RunHeader} view=${view} isLive=${isLive} />
-    <div class="about">
+    ${isMember && html`<${RunActions} run=${run} isLive=${isLive} held=${view.held} />`}
+    <div class="side"><div class="about">
       ${isMember && view.tasks.some(isWaitingForApproval) && html`<${PendingApprovals} view=${view} />`}
       ${isMember && html`<${RunActivity} view=${view} />`}
       <${RunSummary} view=${view} failedStep=${findFailedStep(view)} />
@@ -188,35 +189,34 @@ function RunLayout({ view, selection, isExplicit }) {
       <${ClaimWait} run=${run} />
       ${isMember && html`<${ReproduceCommand} view=${view} />`}
     </div>
-    ${isMember && html`<${RunActions} run=${run} isLive=${isLive} held=${view.held} />`}
-    <div class="left"><${TaskList} view=${view} selection=${displayed} />${isMember && html`<${RunArtifacts} run=${run} isLive=${isLive} />`}<${CriticalPath} segments=${view.criticalPath} /><${RunDetails} view=${view} /></div>
+    <div class="left"><${TaskList} view=${view} selection=${displayed} />${isMember && html`<${RunArtifacts} run=${run} isLive=${isLive} />`}<${CriticalPath} segments=${view.criticalPath} /><${RunDetails} view=${view} /></div></div>
     ${(isExplicit || isSideBySide) && html`<${LogPane} view=${view} selection=${displayed} />`}
   </div>`;
 }
 
 /**
- * Returns the step whose log is shown. When that step finishes, the page advances to the failed step or the latest
- * step, unless the user has selected a step or scrolled up in the log.
+ * Returns the task whose log is shown. When it finishes or another task fails, the page advances to the failed task or
+ * the latest one, unless the user has selected a task or scrolled up in the log.
  * @param {RunTasks} view
  * @param {any} selection
  * @param {boolean} isExplicit
  */
-function useDisplayedStep(view, selection, isExplicit) {
+function useDisplayedTask(view, selection, isExplicit) {
   const [, rerender] = useState(0);
   const last = useRef({ selected: selection, shownAt: 0 });
   const previous = refreshSelection(view, last.current.selected);
-  const isDone = !previous?.step || (isFinished(previous.step.status) && !logScrollState.isScrolledUp);
-  // Without a minimum time, short steps would replace each other too quickly to be read.
-  const isTooRecent = Boolean(previous?.step) && !isFinished(view.run.status) && Date.now() < last.current.shownAt + MIN_STEP_DISPLAY_TIME;
+  const isDone = !previous?.step || ((previous.run?.status !== 'running' || Boolean(findFailedStep(view))) && !logScrollState.isScrolledUp);
+  // Without a minimum time, short tasks would replace each other too quickly to be read.
+  const isTooRecent = Boolean(previous?.step) && !isFinished(view.run.status) && Date.now() < last.current.shownAt + MIN_TASK_DISPLAY_TIME;
   const advances = isExplicit || (isDone && !isTooRecent);
   useEffect(() => {
     if (advances || !isDone) return undefined;
-    const timer = setTimeout(() => rerender((renderCount) => renderCount + 1), MIN_STEP_DISPLAY_TIME);
+    const timer = setTimeout(() => rerender((renderCount) => renderCount + 1), MIN_TASK_DISPLAY_TIME);
     return () => clearTimeout(timer);
   });
   if (!advances) return previous;
-  const isDifferentStep = selection?.step !== previous?.step;
-  last.current = { selected: selection, shownAt: isDifferentStep ? Date.now() : last.current.shownAt };
+  const isDifferentTask = selection?.run?.name !== previous?.run?.name;
+  last.current = { selected: selection, shownAt: isDifferentTask ? Date.now() : last.current.shownAt };
   return selection;
 }
 
@@ -334,7 +334,7 @@ function RunDetails({ view }) {
   const [isOpen, setOpen] = useState(false);
   return html`<details class="run-details" onToggle=${(/** @type {any} */ event) => event.target === event.currentTarget && setOpen(event.target.open)}>
     <summary>Params, results and files</summary>
-    ${isOpen && !view.isPublic && html`<${Workspaces} id=${run.id} />`}
+    ${isOpen && !view.isPublic && html`<${Workspaces} run=${run} />`}
     ${table('Params', Object.entries(params))}
     ${table('Results', Object.entries(results))}
     ${table('Labels', Object.entries(run.labels ?? {}))}

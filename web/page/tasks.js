@@ -174,12 +174,12 @@ export function findFailedStep(view) {
 }
 
 /**
- * Returns the step to show by default: the first failed step, or otherwise the step that started last.
+ * Returns the step to show by default: the first failed step, or otherwise the step that started last and was not skipped.
  * @param {RunTasks} view
  * @returns {StepContext | undefined}
  */
 export function defaultStep(view) {
-  const lastStarted = () => startedSteps(view).filter((context) => !context.step.sidecar)
+  const lastStarted = () => startedSteps(view).filter((context) => !context.step.sidecar && context.step.status !== 'skipped')
     .sort((a, b) => (b.step.startedAt ?? '').localeCompare(a.step.startedAt ?? ''))[0];
   return findFailedStep(view) ?? lastStarted();
 }

@@ -30,7 +30,7 @@ macro_rules! files {
 }
 
 /// The files in the `page/` directory, embedded in the binary.
-static EMBEDDED: [Embedded; 71] = files![
+static EMBEDDED: [Embedded; 73] = files![
     "actions.js"
     "activity.js"
     "agents.js"
@@ -44,6 +44,7 @@ static EMBEDDED: [Embedded; 71] = files![
     "chart.js"
     "clocks.js"
     "cluster.js"
+    "commands.js"
     "compare.js"
     "components.js"
     "connect.js"
@@ -86,6 +87,7 @@ static EMBEDDED: [Embedded; 71] = files![
     "runs.js"
     "schedules.js"
     "secrets.js"
+    "sections.js"
     "settings.js"
     "signin.js"
     "start.js"
