@@ -92,8 +92,14 @@ function useUpcomingSteps(view, { task, run, attempt } = {}) {
  * @param {{ steps: Step[], upcoming: string[], current?: Step, urlOf?: (name: string) => string, onSelect?: (name: string) => void }} props
  */
 function StepList({ steps, upcoming, current, urlOf, onSelect }) {
+  const list = useRef(/** @type {HTMLElement | null} */ (null));
+  useLayoutEffect(() => {
+    // A long list scrolls. `scrollIntoView` would also move the page.
+    const link = /** @type {HTMLElement | null | undefined} */ (list.current?.querySelector('[aria-current]'));
+    if (link) list.current?.scrollTo(0, link.offsetTop - link.offsetHeight);
+  }, [current?.name]);
   if (!steps.length && !upcoming.length) return null;
-  return html`<ul class="steps" aria-label="Steps" tabindex=${steps.length ? undefined : 0}>${steps.map((step) => html`<li key=${step.name}>
+  return html`<ul class="steps" ref=${list} aria-label="Steps" tabindex=${steps.length ? undefined : 0}>${steps.map((step) => html`<li key=${step.name}>
       <a href=${urlOf?.(step.name)} aria-current=${step.name === current?.name ? 'true' : undefined} onClick=${() => onSelect?.(step.name)}>
         <${StatusBadge} status=${step.status} short=${true} />${sanitize(step.name)} ${step.startedAt && html`<small><${Duration} from=${step.startedAt} to=${step.endedAt} /></small>`}</a></li>`)}
     ${upcoming.map((name) => html`<li key=${name}><span class="muted"><${StatusBadge} status="waiting" label="Still to come" short=${true} />${sanitize(name)}</span></li>`)}</ul>`;
