@@ -42,7 +42,7 @@ describe('the origin of a run', { concurrency: false }, () => {
     const page = await world.open('/runs', { width: 360 });
     const row = page.getByRole('link', { name: 'Succeeded shop/build #1 fix/cart' });
     await page.getByRole('listitem').filter({ has: row, hasText: 'Round prices' }).getByText(`${shortCommit} · Ann Lee`).waitFor();
-    assert.equal(await page.getByRole('link', { name: 'Pull request 7' }).getAttribute('href'), PULL_REQUEST_URL);
+    assert.equal(await page.getByRole('link', { name: 'Pull request 7' }).getAttribute('href'), '/repositories/shop/pulls/7');
     await page.getByText('Pull request 8').waitFor();
     assert.equal(await page.locator('main img, a[href^="javascript:"]').count(), 0);
     assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), 'the page must not scroll horizontally');
@@ -50,7 +50,7 @@ describe('the origin of a run', { concurrency: false }, () => {
     await row.click();
     await page.getByRole('heading', { name: 'Succeeded Round prices' }).waitFor();
     await page.getByText('fix/cart into main').waitFor();
-    assert.equal(await page.getByRole('link', { name: 'Pull request 7' }).getAttribute('href'), PULL_REQUEST_URL);
+    assert.equal(await page.getByRole('link', { name: 'Git server' }).getAttribute('href'), PULL_REQUEST_URL);
     await page.getByRole('link', { name: 'shop', exact: true }).click();
     await waitForList(page, [runs.request]);
   });

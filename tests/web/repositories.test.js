@@ -155,14 +155,14 @@ spec: {pipelineSpec: {tasks: [{name: go-live, taskRef: {apiVersion: tenon.dev/v1
     await tenon(admin, 'repos', 'add', url, '--public', '--poll', '0');
     const run = await tenon(admin, 'repos', 'start', 'shop', 'gate');
 
-    const page = await world.open('/?repository=shop', { base: server, expected: [/401/] });
+    const page = await world.open('/?repository=shop', { base: server, expected: [/40[14]/] });
     await page.getByRole('link', { name: 'Sign in' }).waitFor();
     await page.getByRole('button', { name: 'Clear filters' }).click();
     await page.getByRole('link', { name: /gate/ }).click();
     await page.getByRole('heading', { name: /Needs approval/ }).waitFor();
     // This is the link of the commit status while a pull request waits for an approval.
     await page.goto(`${server}/waiting?repository=shop&request=7`);
-    await page.getByText('The runs of pull request 7 appear here').waitFor();
+    await page.getByText('No checks for pull request 7').waitFor();
     // This is the link of the commit status while the run waits for an approval.
     await page.goto(`${server}/waiting?run=${run}`);
     await page.getByRole('heading', { name: /Needs approval/ }).waitFor();

@@ -71,6 +71,10 @@ describe('a reviewer on a phone', { concurrency: false }, () => {
     }, { 'x-gitlab-event': 'Merge Request Hook', 'x-gitlab-token': WEBHOOK_SECRET });
     const page = await world.open('/waiting?repository=app&request=7', PHONE);
     await page.getByText(HOSTILE_TITLE).waitFor();
+    await page.goto(`${world.relay.url}/repositories/app/pull-requests`);
+    await page.getByRole('listitem').filter({ has: page.getByText('Waiting', { exact: true }) }).getByRole('link', { name: HOSTILE_TITLE }).click();
+    await page.getByRole('link', { name: 'Decide in the inbox' }).click();
+    await page.getByText('Who can decide').waitFor();
     await page.getByRole('link', { name: 'Inbox 1' }).waitFor();
     await assertUsable(page);
     await page.getByRole('button', { name: 'Approve' }).click();
@@ -90,7 +94,7 @@ describe('a reviewer on a phone', { concurrency: false }, () => {
     const runPage = await world.open(runUrl, PHONE);
     await runPage.getByText(/anybody approved pull request 7 at commit \w{7}.*only docs/).waitFor();
     await page.getByRole('button', { name: 'Approve' }).click();
-    await page.getByRole('dialog').getByText(commit.slice(0, 7)).waitFor();
+    await page.getByRole('dialog').getByRole('link', { name: commit.slice(0, 7) }).waitFor();
     await confirm(page, 'Approve', 'ship it');
     await page.getByText('Nothing needs approval').waitFor();
 

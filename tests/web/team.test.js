@@ -52,13 +52,13 @@ describe('a developer', { concurrency: false }, () => {
     await waitForRows(page, 'data-run', [runs.request.id, runs.main.id]);
 
     await openTab(page, 'Pull requests');
-    await page.getByRole('link', { name: 'Succeeded shop/ci #2' }).waitFor();
-    await page.getByText('Open', { exact: true }).waitFor();
+    await page.getByRole('listitem').filter({ hasText: HOSTILE_TITLE }).getByText('Passed', { exact: true }).waitFor();
     await world.mergeRequest(runs.request);
     await page.reload();
     await page.getByText('Merged or closed').waitFor();
     await assertUsable(page);
     await page.getByRole('link', { name: HOSTILE_TITLE }).click();
+    await page.getByRole('link', { name: 'All runs of pull request 7' }).click();
     await waitForRows(page, 'data-run', [runs.request.id]);
 
     await openTab(page, 'Branches');

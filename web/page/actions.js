@@ -2,6 +2,7 @@
 
 import { html } from './base.js';
 import { post } from './api.js';
+import { CommitFacts } from './approval.js';
 import { activeDialog, showToast } from './components.js';
 import { formatClockTime, sanitize } from './format.js';
 import { formatBranch } from './origin.js';
@@ -69,18 +70,24 @@ export function confirmRelease(run) {
  * @param {import('api').components['schemas']['WaitingItem']} [item] names the branch, commit and person
  */
 export function confirmDecision(run, task, approved, prompt, item) {
-  activeDialog.set({
+  const createConfirmation = (/** @type {boolean} */ acceptsMovedTag) => ({
     title: `${approved ? 'Approve' : 'Reject'} ${sanitize(task)} of ${qualifiedRunLabel(run)}?`,
     description: html`${prompt && html`${sanitize(prompt)}<br />`}<span class="muted">${item && describeWaitingRun(item)}</span>
       ${approved && item?.warning && html`<br /><b>Warning: ${sanitize(item.warning)}.</b>`}`,
+    details: item && html`<${CommitFacts} item=${item} />`,
     input: 'Comment (optional)',
-    confirmLabel: approved ? 'Approve' : 'Reject',
-    isDestructive: !approved,
-    onConfirm: async (_, message) => {
-      await post(`/v1/runs/${run.id}/decisions`, { task, approved, message });
+    confirmLabel: approved ? `Approve${acceptsMovedTag ? ' anyway' : ''}` : 'Reject',
+    isDestructive: !approved || acceptsMovedTag,
+    onConfirm: async (/** @type {string} */ _, /** @type {string} */ message) => {
+      await post(`/v1/runs/${run.id}/decisions`, { task, approved, message, acceptMovedTag: acceptsMovedTag || undefined }).catch((error) => {
+        // The dialog stays open, and shows the error above a button that overrides it.
+        if (error.code === 'conflict/tag-moved' && activeDialog.get()) activeDialog.set(createConfirmation(true));
+        throw error;
+      });
       showToast(approved ? 'Approved' : 'Rejected');
     },
   });
+  activeDialog.set(createConfirmation(false));
 }
 
 /**

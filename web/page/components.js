@@ -250,6 +250,7 @@ export function showToast(text) {
  * @typedef {object} Confirmation
  * @property {string} title
  * @property {any} [description]
+ * @property {any} [details] blocks that follow the description
  * @property {Choice[]} [choices]
  * @property {string} [input] the label of an optional text field
  * @property {boolean} [isSecret] whether the text field hides its content
@@ -285,6 +286,7 @@ export function ConfirmationDialog({ confirmation }) {
     <form method="dialog" onSubmit=${submit}>
       <h2 id="question">${confirmation.title}</h2>
       ${confirmation.description && html`<p>${confirmation.description}</p>`}
+      ${confirmation.details}
       ${confirmation.choices && html`<fieldset><legend class="visually-hidden">Options</legend>${confirmation.choices.map((choice, index) => html`
         <label class="choice"><input type="radio" name="choice" value=${choice.value} defaultChecked=${index === 0} />
           <span>${choice.label}${choice.description && html`<small>${choice.description}</small>`}</span></label>`)}</fieldset>`}

@@ -1,4 +1,4 @@
-// The first page: all repositories, with the health of their main branches and their latest activity.
+// The first page: the user's pull requests, and all repositories with the health of their main branches.
 
 import { html, useEffect, useState } from './base.js';
 import { buildQuery, isSignedOut } from './api.js';
@@ -6,9 +6,10 @@ import { RelativeTime } from './clocks.js';
 import { Command, Pending, SearchField, WithCode, currentUser, useApi, useTitle } from './components.js';
 import { pluralize, sanitize } from './format.js';
 import { History } from './history.js';
+import { Page } from './loader.js';
 import { repositoryUrl, runTitle } from './pipeline.js';
 import { currentRoute, navigate } from './route.js';
-import { StatusBadge } from './states.js';
+import { StatusBadge, shortenVerdict } from './states.js';
 
 /** @typedef {import('api').components['schemas']['RepositorySummary']} Repository */
 
@@ -16,22 +17,29 @@ import { StatusBadge } from './states.js';
 const POLL_INTERVAL = 5000;
 /** The number of rows until the user chooses to show all. */
 const INITIAL_ROWS = 50;
+const MAX_OWN_REQUESTS = 10;
 
 /** @param {Repository} repository */
 const failingPipelines = (repository) => repository.pipelines.filter((pipeline) => pipeline.lastResult === 'failed');
 
+/** @param {Repository} repository */
+const isFailing = (repository) => repository.head?.state === 'failed' || failingPipelines(repository).length > 0;
+
 /**
- * Shows whether the latest results on the main branch of a repository are successes.
+ * Shows the state of a repository's main branch. Successes of earlier commits only count if the head is unknown.
  * @param {{ repository: Repository }} props
  */
 export function MainBranchHealth({ repository }) {
-  if (failingPipelines(repository).length) return html`<${StatusBadge} status="failed" label="Failing" />`;
-  if (repository.pipelines.some((pipeline) => pipeline.lastResult)) return html`<${StatusBadge} status="succeeded" label="Passing" />`;
-  return html`<${StatusBadge} status="skipped" label="No result" />`;
+  if (isFailing(repository)) return html`<${StatusBadge} status="failed" label="Failing" />`;
+  const { head, pipelines, lastActivityAt } = repository;
+  if (head ? head.state === 'passed' : pipelines.some((pipeline) => pipeline.lastResult)) return html`<${StatusBadge} status="passed" label="Passing" />`;
+  // If no pipeline runs on the main branch, an unchecked head is no reason for concern.
+  if (!pipelines.length && lastActivityAt && (head?.state ?? 'unchecked') === 'unchecked') return html`<${StatusBadge} status="skipped" label="No pipeline" />`;
+  return html`<${StatusBadge} status=${head?.state ?? 'skipped'} label=${head ? undefined : 'No result'} />`;
 }
 
 /** Sorts failing repositories first, and otherwise by the latest activity. @param {Repository} a @param {Repository} b */
-const compareByUrgency = (a, b) => Math.sign(failingPipelines(b).length) - Math.sign(failingPipelines(a).length)
+const compareByUrgency = (a, b) => Number(isFailing(b)) - Number(isFailing(a))
   || Date.parse(b.lastActivityAt ?? '1970') - Date.parse(a.lastActivityAt ?? '1970');
 
 /** @param {string} operation */
@@ -55,8 +63,8 @@ export function HomePage() {
   const words = filter.toLowerCase().split(/\s+/);
   const matches = repositories.filter(({ namespace, name }) => words.every((word) => `${namespace}/${name}`.includes(word))).sort(compareByUrgency);
   const shown = matches.slice(0, showsAll ? undefined : INITIAL_ROWS);
-  const failingCount = matches.filter((repository) => failingPipelines(repository).length).length;
-  return html`<div class="heading"><h1>${isSignedOut.get() ? 'Public repositories' : 'Repositories'}</h1>
+  const failingCount = matches.filter(isFailing).length;
+  return html`<${OwnPullRequests} /><div class="heading"><h1>${isSignedOut.get() ? 'Public repositories' : 'Repositories'}</h1>
       ${canConnect && html`<a class="button" href="/connect">Connect a repository</a>`}
       ${seesConnections && html`<a class="button" href="/connections">Connections</a>`}</div>
     ${seesConnections && html`<${ConnectionWarnings} />`}
@@ -65,6 +73,13 @@ export function HomePage() {
     <p class="muted foot" role="status">${matches.length ? pluralize(matches.length, 'repository', 'repositories') : 'No repository matches the filter'}${failingCount > 0 && `, ${failingCount} failing`}</p>
     ${shown.length < matches.length && html`<button onClick=${() => setShowsAll(true)}>Show all</button>`}
     ${nextPageToken && html`<p class="foot"><a href="/repositories${buildQuery({ pageToken: nextPageToken })}">More repositories</a></p>`}`;
+}
+
+function OwnPullRequests() {
+  const { data, error } = useApi(currentUser.use()?.name ? `/v1/pull-requests?author=@me&limit=${MAX_OWN_REQUESTS}` : '', { interval: POLL_INTERVAL });
+  return !error && data?.pullRequests.length > 0 && html`<section class="own" aria-label="Your pull requests"><h2>Your pull requests</h2>
+    <${Page} name="pulls" verdicts=${data.pullRequests} showsRepository=${true} />
+    ${data.isTruncated && html`<p class="muted foot">These changed last. The pages of the repositories list the others.</p>`}</section>`;
 }
 
 /** Shows the problems of connections, such as an expiring token. */
@@ -81,11 +96,14 @@ function RepositoryRow({ repository }) {
   const [latest] = (failing.length ? failing : repository.pipelines).flatMap((pipeline) => pipeline.run ?? []).sort((a, b) => (a.id < b.id ? 1 : -1));
   // The bars belong to a failing pipeline, or else to the one with the most results.
   const [charted] = (failing.length ? failing : repository.pipelines).toSorted((a, b) => b.recentResults.length - a.recentResults.length);
-  const idleText = repository.lastActivityAt ? 'No runs on the main branch' : 'No runs yet';
+  const idleText = repository.lastActivityAt ? 'Only pull requests, tags or other branches have runs' : 'No runs yet';
+  // The title of an earlier run would not explain a head that has no run.
+  const state = repository.head?.state;
+  const headProblem = !failing.length && (state === 'failed' || (state === 'unchecked' && latest)) && shortenVerdict(repository.head?.description ?? '');
   return html`<li data-repository=${repository.name}><a href=${repositoryUrl(repository.name)}>
     <${MainBranchHealth} repository=${repository} />
     <span class="name"><b>${sanitize(repository.name)}</b> <small class="muted">${sanitize(repository.namespace)}${repository.public && ' · public'}</small></span>
-    <span class="name what muted">${failing.length > 0 && html`<b>${sanitize(failing.map((pipeline) => pipeline.name).join(', '))} failed</b> · `}${latest ? runTitle(latest) : idleText}</span>
+    <span class="name what muted">${failing.length > 0 && html`<b>${sanitize(failing.map((pipeline) => pipeline.name).join(', '))} failed</b> · `}${headProblem || (latest ? runTitle(latest) : idleText)}</span>
     ${charted?.lastResult && html`<${History} pipeline=${charted} />`}
     <span class="active">${repository.running > 0 && html`<${StatusBadge} status="running" label="${repository.running} in progress" />`}</span>
     <span class="when muted">${repository.lastActivityAt && html`<${RelativeTime} time=${repository.lastActivityAt} />`}</span></a></li>`;

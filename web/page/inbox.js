@@ -3,6 +3,7 @@
 import { html } from './base.js';
 import { confirmDecision, confirmRelease, describeWaitingRun } from './actions.js';
 import { post } from './api.js';
+import { CommitFacts } from './approval.js';
 import { RelativeTime } from './clocks.js';
 import { ActionButton, DenialReasons, Pending, activeDialog, showToast, useApi, useDenialReason, useTitle } from './components.js';
 import { sanitize } from './format.js';
@@ -50,6 +51,7 @@ export default function InboxPage() {
 const Card = ({ item, heading, facts, changesUrl, children }) => html`<li class="notice is-wait">
   <p><${StatusBadge} status=${item.kind === 'release' ? 'held' : 'approval'} /><br /><b>${heading}</b>${item.title && html`<br />${sanitize(item.title)}`}</p>
   <p class="muted">${facts && `${sanitize(facts)} · `}<${RelativeTime} time=${item.since} />${changesUrl && html` · <${ExternalLink} url=${changesUrl}>View the changes<//>`}<br />Who can decide: ${sanitize(item.approvers)}.${item.refusal && html`<br />You cannot decide: ${sanitize(item.refusal)}.`}</p>
+  ${item.runId && html`<${CommitFacts} item=${item} />`}
   ${item.warning && html`<p><b>Warning:</b> ${sanitize(item.warning)}.</p>`}
   <p class="buttons start">${children}</p></li>`;
 

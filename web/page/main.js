@@ -69,6 +69,7 @@ function pageName({ page, parts }) {
   if (!parts.length) return page === '' ? 'repositories' : TOP_PAGES.includes(page) ? page : 'missing';
   if (page === 'runs' && parts.length <= 3) return 'run';
   if (page === 'repositories' && parts.length <= 2) return 'repository';
+  if (page === 'repositories' && parts.length === 3 && ['pulls', 'commits'].includes(parts[1])) return 'verdict';
   return page === 'agents' && parts.length === 1 ? 'agents' : 'missing';
 }
 
@@ -81,7 +82,7 @@ function findInboxAlternative(query) {
   const [run, repository, request] = ['run', 'repository', 'request'].map((name) => query.get(name));
   if (run) return { url: buildPath('runs', run), apiPath: buildPath('v1', 'runs', run) };
   if (!repository || !request) return undefined;
-  return { url: buildPath('repositories', repository, 'pull-requests') + buildQuery({ request }), apiPath: buildPath('v1', 'repositories', repository, 'summary') };
+  return { url: buildPath('repositories', repository, 'pulls', request), apiPath: buildPath('v1', 'repositories', repository, 'summary') };
 }
 
 /**
@@ -99,6 +100,7 @@ function useIsPublic(route, signedOut) {
     runs: repository && `/v1/runs${buildQuery({ repository, pageSize: 1 })}`,
     repositories: '/v1/repository-summaries',
     repository: PUBLIC_TABS.includes(route.parts[1] ?? '') && buildPath('v1', 'repositories', route.parts[0], 'summary'),
+    verdict: buildPath('v1', 'repositories', route.parts[0], 'summary'),
     inbox: alternative?.apiPath,
   };
   const path = signedOut && route.hash !== SIGN_IN_HASH && paths[/** @type {'run'} */ (pageName(route))];

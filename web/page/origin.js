@@ -2,11 +2,10 @@
 
 import { html } from './base.js';
 import { sanitize } from './format.js';
-import { repositoryUrl, runLabel, runTitle } from './pipeline.js';
+import { commitUrl, pullRequestUrl } from './pipeline.js';
 
 /** @typedef {import('./api.js').Run} Run */
 
-const PIPELINES_AS_CODE_PREFIX = 'pipelinesascode.tekton.dev/';
 /** Number of characters of a commit ID that are shown. */
 const SHORT_COMMIT_LENGTH = 7;
 
@@ -15,6 +14,9 @@ const SHORT_COMMIT_LENGTH = 7;
  * @type {Record<string, string | undefined>}
  */
 const STARTER_LABELS = { person: 'manual', token: 'manual', anonymous: 'manual', schedule: 'scheduled', rerun: 'rerun' };
+
+/** @param {string} commit */
+export const shortenCommit = (commit) => sanitize(commit.slice(0, SHORT_COMMIT_LENGTH));
 
 /** @param {string} branch */
 export const formatBranch = (branch) => sanitize(branch.replace(/^refs\/(tags|heads)\//, (_, kind) => (kind === 'tags' ? 'tag ' : '')));
@@ -38,36 +40,12 @@ export function describeOrigin({ repository, namespace, branch = '', origin }) {
 }
 
 /**
- * The heading above the runs of a commit, with a link to its pull request.
+ * The heading above the runs of a commit, with a link to the page of its pull request, or else of the commit.
  * @param {{ run: Run }} props
  */
 export function CommitHeading({ run }) {
+  const { repository, commit = '', pullRequest } = run;
   return html`<p class="commit"><span class="name">${sanitize(run.title || run.commitTitle) || 'Commit'}</span>
-    <small class="muted">${sanitize([run.commit?.slice(0, SHORT_COMMIT_LENGTH), run.author].filter(Boolean).join(' · '))}</small>
-    ${run.pullRequest ? html`<small><${ExternalLink} url=${run.pullRequestUrl}>Pull request ${run.pullRequest}<//></small>` : null}</p>`;
-}
-
-/**
- * Shows the origin in the header of a run's page. The repository links to its page.
- * @param {{ run: Run, annotations: Record<string, string> }} props
- */
-export function OriginFacts({ run, annotations }) {
-  const annotation = (/** @type {string} */ name) => annotations[PIPELINES_AS_CODE_PREFIX + name] ?? '';
-  const commit = (run.commit ?? '').slice(0, SHORT_COMMIT_LENGTH);
-  const author = run.author;
-  /** @type {Record<string, string | undefined>} */
-  const prefixes = { person: '', token: '', schedule: 'the schedule ', listener: 'the listener ' };
-  const starter = run.origin?.name && prefixes[run.origin.kind]?.concat(run.origin.name);
-  const targetBranch = run.pullRequest ? annotation('branch') : '';
-  // For a pull request, the annotation `sha-url` contains the URL of the request instead of the commit.
-  const commitUrl = run.commitUrl || (run.pullRequest ? '' : annotation('sha-url'));
-  const requestUrl = run.pullRequestUrl || annotation('sha-url');
-  return html`
-    <span>${run.repository ? html`<a href=${repositoryUrl(run.repository)}>${sanitize(run.repository)}</a>` : sanitize(run.namespace)}</span>
-    ${runLabel(run) !== runTitle(run) && html`<span><b>${runLabel(run)}</b></span>`}
-    ${run.pullRequest ? html`<span><${ExternalLink} url=${requestUrl}>Pull request ${run.pullRequest}<//></span>` : null}
-    ${run.branch && html`<span>${formatBranch(run.branch)}${targetBranch && ` into ${sanitize(targetBranch)}`}</span>`}
-    ${commit && html`<span><${ExternalLink} url=${commitUrl}>${sanitize(commit)}<//></span>`}
-    ${author && html`<span>by ${sanitize(author)}</span>`}
-    ${starter && html`<span>started by ${sanitize(starter)}</span>`}`;
+    <small class="muted">${sanitize([shortenCommit(commit), run.author].filter(Boolean).join(' · '))}</small>
+    ${repository && html`<small><a href=${pullRequest ? pullRequestUrl(repository, pullRequest) : commitUrl(repository, commit)}>${pullRequest ? `Pull request ${pullRequest}` : 'Checks'}</a></small>`}</p>`;
 }

@@ -13,6 +13,12 @@ import { buildPath } from './route.js';
  */
 export const repositoryUrl = (name, tab) => buildPath('repositories', name) + (tab ? `/${tab}` : '');
 
+/** @param {string} repository @param {number | string} number */
+export const pullRequestUrl = (repository, number) => buildPath('repositories', repository, 'pulls', number);
+
+/** @param {string} repository @param {string} commit */
+export const commitUrl = (repository, commit) => buildPath('repositories', repository, 'commits', commit);
+
 /**
  * Returns the name of a run that commands also accept, such as `shop/ci #12`.
  * @param {{ name: string, displayName?: string }} run

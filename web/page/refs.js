@@ -1,20 +1,20 @@
-// The tabs of a repository that list its recent branches, tags and pull requests with their newest runs.
+// The tabs of a repository that list its recent branches and tags with their newest runs, and its pull requests.
 
 import { html } from './base.js';
 import { buildQuery } from './api.js';
 import { RelativeTime } from './clocks.js';
-import { useApi } from './components.js';
+import { Pending, useApi } from './components.js';
 import { sanitize } from './format.js';
-import { ExternalLink } from './origin.js';
-import { repositoryUrl, runLabel, runTitle } from './pipeline.js';
-import { buildPath, currentRoute } from './route.js';
+import { pullRequestUrl, repositoryUrl, runLabel, runTitle } from './pipeline.js';
+import PullRequestList from './pulls.js';
+import { buildPath } from './route.js';
 import { StatusBadge, runStatus } from './states.js';
 
 /** @typedef {import('api').components['schemas']} Schemas */
 /** @typedef {{ details: Schemas['RepositoryDetails'], repository: Schemas['RepositorySummary'], tab: string }} TabProps */
 
-/** @type {Record<string, string | undefined>} */
-const PULL_REQUEST_STATES = { open: 'Open', draft: 'Draft', closed: 'Merged or closed' };
+/** The maximum number of open pull requests that the server lists. */
+const MAX_OPEN_REQUESTS = 200;
 
 /** @param {TabProps} props */
 export default function RefsTab(props) {
@@ -34,28 +34,21 @@ function Branches({ details: { branches, tags }, repository }) {
 
 /** @param {TabProps} props */
 function PullRequests({ details: { pullRequests }, repository }) {
-  /** @type {Schemas['WaitingItem'][]} */
-  const waiting = useApi(repository.isMember ? `/v1/waiting${buildQuery({ namespace: repository.namespace })}` : '', { interval: 5000 }).data?.items ?? [];
-  const held = waiting.filter((item) => item.pullRequest?.repository === repository.name);
-  const heldRows = held.map(({ pullRequest, title, since }) => html`<li key="held ${pullRequest?.number}">
-    <span><a class="name" href="/inbox${buildQuery({ repository: repository.name, request: pullRequest?.number })}">${sanitize(title) || 'Pull request'}</a>
-      <small class="name muted">PR #${pullRequest?.number} · ${sanitize(pullRequest?.author)}</small></span>
-    <${StatusBadge} status="approval" /><span class="when muted"><${RelativeTime} time=${since} /></span></li>`);
-  const openFirst = pullRequests.toSorted((a, b) => Number(a.state === 'closed') - Number(b.state === 'closed'));
-  const rows = openFirst.map(({ name, pullRequest, state, runs }) => html`
-    <${RefRow} key=${pullRequest} runs=${runs} heading=${runs[0] ? runTitle(runs[0]) : name} href=${repositoryUrl(repository.name) + buildQuery({ pullRequest: pullRequest ?? undefined })}
-      facts=${html`${state && html`<span class="tag is-${state}">${PULL_REQUEST_STATES[state]}</span> `}<${ExternalLink} url=${runs[0]?.pullRequestUrl}>PR #${pullRequest}<//> · ${sanitize(name)}`} />`);
-  // Visitors arrive from the commit status of a waiting pull request, but cannot list such pull requests.
-  const linkedNumber = Number(currentRoute.use().query.get('request'));
-  const awaitsApproval = !repository.isMember && linkedNumber > 0;
-  const hasRuns = pullRequests.some(({ pullRequest }) => pullRequest === linkedNumber);
-  return html`<h2>Recent pull requests</h2>
-    ${awaitsApproval && (hasRuns
-      ? html`<p class="muted">Each new commit of pull request ${linkedNumber} needs the approval of a maintainer before its runs appear.</p>`
-      : html`<div class="notice is-wait"><p>The runs of pull request ${linkedNumber} appear here after a maintainer has approved its latest commit.</p></div>`)}
-    ${heldRows.length + rows.length
-      ? html`<ul class="refs">${heldRows}${rows}</ul>`
-      : !awaitsApproval && html`<div class="notice"><p>No pull request has runs yet. Open one to start the pipelines whose <code>on-event</code> contains <code>pull_request</code>.</p></div>`}`;
+  const response = useApi(`/v1/pull-requests${buildQuery({ repository: repository.name, limit: MAX_OPEN_REQUESTS })}`, { interval: 5000 });
+  if (!response.data) return html`<${Pending} ...${response} />`;
+  /** @type {Schemas['ListPullRequestsResponse']} */
+  const { pullRequests: open, isTruncated } = response.data;
+  const earlier = pullRequests.filter(({ pullRequest, state }) => (state ?? 'closed') === 'closed' && !open.some((verdict) => verdict.pullRequest?.number === pullRequest));
+  const earlierRows = earlier.map(({ name, pullRequest, state, runs }) => html`
+    <${RefRow} key=${pullRequest} runs=${runs.filter((run) => run.commit === runs[0].commit)} heading=${runs[0] ? runTitle(runs[0]) : name} href=${pullRequestUrl(repository.name, pullRequest ?? 0)}
+      facts=${html`${state && html`<span class="tag">Merged or closed</span> `}PR #${pullRequest} · ${sanitize(name)}`} />`);
+  return html`<h2>Open pull requests</h2>
+    ${response.error && html`<${Pending} ...${response} />`}
+    ${open.length
+      ? html`<${PullRequestList} verdicts=${open} />`
+      : html`<div class="notice"><p>No pull request is open. Open one to start the pipelines whose <code>on-event</code> contains <code>pull_request</code>.</p></div>`}
+    ${isTruncated && html`<p class="muted foot">Only the ${MAX_OPEN_REQUESTS} pull requests that changed last are listed.</p>`}
+    ${earlier.length > 0 && html`<h2>Earlier pull requests</h2><ul class="refs">${earlierRows}</ul>`}`;
 }
 
 /**

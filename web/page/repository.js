@@ -7,7 +7,7 @@ import { sanitize } from './format.js';
 import { History } from './history.js';
 import { MainBranchHealth } from './home.js';
 import { Page } from './loader.js';
-import { repositoryUrl } from './pipeline.js';
+import { commitUrl, repositoryUrl } from './pipeline.js';
 import { buildPath, currentRoute } from './route.js';
 import { RunList } from './runs.js';
 
@@ -46,7 +46,7 @@ export default function RepositoryPage() {
     ? details && html`<${Page} key="${name}/${tab.path}" name=${tab.page} details=${details} repository=${repository} tab=${tab.path} />`
     : html`<${RunList} key=${name} repository=${name} empty=${repository && html`<${NoRuns} repository=${repository} />`} />`;
   return html`<div class="heading"><h1>${sanitize(name)}</h1>
-      ${repository && html`<span class="health muted"><${MainBranchHealth} repository=${repository} /> on the main branch</span>
+      ${repository && html`<span class="health muted"><${MainBranchHealth} repository=${repository} /> on ${repository.head ? html`<a href=${commitUrl(name, repository.head.commit)}>the main branch</a>` : 'the main branch'}</span>
         <span class="muted">Namespace ${sanitize(repository.namespace)}${repository.public && ' · public'}</span>`}</div>
     ${repository?.statusError && html`<div class="notice is-bad" role="alert">
       <p><b>The Git server rejects commit statuses, so it may show outdated results.</b></p>

@@ -5,15 +5,16 @@ import { createStore, html, useEffect, useLayoutEffect, useRef, useState } from 
 import { confirmCancel, confirmDecision, confirmRelease, confirmRerun, describeWaitingRun } from './actions.js';
 import { RunActivity } from './activity.js';
 import { POLL_INTERVAL, buildQuery, get, getShared, isTabVisible, sleep, subscribeToEvents, toApiError } from './api.js';
+import { CommitFacts } from './approval.js';
 import { RunArtifacts } from './artifacts.js';
 import { Duration, RelativeTime, RemainingTime } from './clocks.js';
 import { ActionButton, DenialReasons, ErrorNotice, Loading, useApi, useDenialReason } from './components.js';
 import { ClaimWait, CriticalPath } from './criticalpath.js';
 import { RunSummary } from './excerpt.js';
+import { OriginFacts } from './facts.js';
 import { Workspaces } from './files.js';
 import { formatBytes, formatCount, formatValue, pluralize, sanitize, sanitizeLines, shortenWaitReason } from './format.js';
 import { useShortcuts } from './keys.js';
-import { OriginFacts } from './origin.js';
 import { LogPane, logScrollState } from './pane.js';
 import { repositoryUrl, runLabel, runTitle } from './pipeline.js';
 import { ReproduceCommand } from './reproduce.js';
@@ -299,7 +300,7 @@ function PendingApprovals({ view }) {
     const prompt = shortenWaitReason(reason);
     return html`<div class="notice is-wait">
       <p><b>${sanitize(task.name)}</b> needs approval${prompt ? `: ${prompt}` : '.'}</p>
-      ${item && html`<p class="muted">${describeWaitingRun(item)}${item.refusal && html`<br />You cannot decide: ${sanitize(item.refusal)}.`}</p>`}
+      ${item && html`<p class="muted">${describeWaitingRun(item)}${item.refusal && html`<br />You cannot decide: ${sanitize(item.refusal)}.`}</p><${CommitFacts} item=${item} />`}
       <p class="buttons start">
         <${ActionButton} for="decideRun" namespace=${view.run.namespace} refusal=${item?.refusal} kind="strong" onClick=${() => confirmDecision(view.run, task.name, true, prompt, item)}>Approve<//>
         <${ActionButton} for="decideRun" namespace=${view.run.namespace} refusal=${item?.refusal} onClick=${() => confirmDecision(view.run, task.name, false, prompt, item)}>Reject<//>

@@ -1,9 +1,10 @@
-// The sign-in page. It offers single sign-on and API tokens, and lets a signed-in person confirm `tenon login`.
+// The sign-in page. It offers single sign-on and API tokens.
 
 import { html, useEffect, useLayoutEffect, useRef, useState } from './base.js';
-import { get, isSignedOut, post, request, signIn, toApiError } from './api.js';
-import { ErrorNotice, Loading, currentUser } from './components.js';
+import { get, isSignedOut, request, signIn, toApiError } from './api.js';
+import { ErrorNotice, currentUser } from './components.js';
 import { sanitize } from './format.js';
+import { Page } from './loader.js';
 import { currentRoute, navigate } from './route.js';
 
 /** @typedef {import('./api.js').ApiError} ApiError */
@@ -17,7 +18,7 @@ export function SignInPage() {
   const signedOut = isSignedOut.use();
   const code = route.page === 'signin' && route.query.get('code');
   useEffect(() => { document.title = 'Sign in · Tenon'; }, []);
-  return code && !signedOut ? html`<${ConfirmLogin} code=${code} />` : html`<${SignInForm} />`;
+  return code && !signedOut ? html`<${Page} name="login" code=${code} />` : html`<${SignInForm} />`;
 }
 
 /** Ends the browser's session, and opens the identity provider's sign-out page if the server names one. */
@@ -42,7 +43,7 @@ export function describeRoles(user) {
   return `the role${grants.length > 1 ? 's' : ''} ${describeGrants(grants)}`;
 }
 
-function SignInForm() {
+export function SignInForm() {
   const [providers, setProviders] = useState(/** @type {Schemas['SignInProvider'][] | undefined} */ (undefined));
   const form = useRef(/** @type {HTMLFormElement | null} */ (null));
   const [error, setError] = useState(/** @type {ApiError | undefined} */ (undefined));
@@ -87,42 +88,4 @@ function SignInForm() {
     <p class="buttons start"><button class=${providers?.length ? undefined : 'strong'} disabled=${isBusy}>Sign in</button></p>
     <p class="muted">With a token, you stay signed in for 12 hours in this browser.</p>
   </form>`;
-}
-
-/**
- * Asks the signed-in person to confirm or reject a request of `tenon login`.
- * @param {{ code: string }} props
- */
-function ConfirmLogin({ code }) {
-  const path = `/v1/logins/${encodeURIComponent(code)}`;
-  const user = currentUser.use();
-  const [login, setLogin] = useState(/** @type {Schemas['PendingLogin'] | undefined} */ (undefined));
-  const [state, setState] = useState('pending');
-  const [error, setError] = useState(/** @type {ApiError | undefined} */ (undefined));
-  const fail = (/** @type {unknown} */ error) => setError(toApiError(error));
-  useEffect(() => { get(path).then(setLogin, fail); }, [path]);
-  const decide = (/** @type {boolean} */ confirmed) => {
-    setState('sending');
-    post(path, { confirmed }).then((status) => setState(status.state), fail);
-  };
-  if (error?.code === 'conflict/not-signed-in') return html`<${SignInForm} />`;
-  if (error) return html`<div class="signin"><h1>Confirm tenon login</h1><${ErrorNotice} error=${error} /></div>`;
-  if (!login || !user) return html`<${Loading} />`;
-  if (state === 'confirmed' || state === 'ended') {
-    return html`<div class="signin" role="status">
-      <h1>${state === 'confirmed' ? 'The command line is signed in' : 'The request was rejected'}</h1>
-      <p>You can close this tab, or <a href="/">go to the first page</a>.</p>
-    </div>`;
-  }
-  return html`<div class="signin">
-    <h1>Confirm tenon login</h1>
-    <p>A command line on <b>${login.host}</b> (${login.address}) wants to act as <b>${user.name}</b>, with ${describeRoles(user)}.</p>
-    ${!login.isSameAddress && html`<div class="notice"><p>The request comes from a different IP address than this browser. This is normal if you use SSH or another device.</p></div>`}
-    <p>Confirm only if you ran <code>tenon login</code> yourself, and your terminal shows this code:</p>
-    <p><b>${login.code}</b></p>
-    <p class="buttons start">
-      <button class="strong" disabled=${state === 'sending'} onClick=${() => decide(true)}>Confirm</button>
-      <button disabled=${state === 'sending'} onClick=${() => decide(false)}>Reject</button>
-    </p>
-  </div>`;
 }

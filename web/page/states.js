@@ -1,10 +1,12 @@
-// The label, icon and colour of each status of a run, task or step.
+// The label, icon and colour of each status of a run, task, step or commit.
 
 import { html } from './base.js';
+import { sanitize } from './format.js';
 
 /** @type {Record<string, [label: string, tone: string, icon: string]>} */
 const STATUS_STYLES = {
   succeeded: ['Succeeded', 'good', 'check'],
+  passed: ['Passed', 'good', 'check'],
   failed: ['Failed', 'bad', 'cross'],
   timeout: ['Timed out', 'bad', 'timeout'],
   infrafailed: ['Agent lost', 'bad', 'bolt'],
@@ -17,6 +19,7 @@ const STATUS_STYLES = {
   cancelled: ['Cancelled', 'off', 'slash'],
   skipped: ['Skipped', 'off', 'dash'],
   'not-run': ['Not run', 'off', 'dash'],
+  unchecked: ['Not checked', 'wait', 'dash'],
 };
 
 const ICONS = {
@@ -62,6 +65,12 @@ export function StatusBadge({ status, short, label = statusLabel(status) }) {
     <${StatusIcon} status=${status} /><span class=${short ? 'visually-hidden' : ''}>${label}</span>
   </span>`;
 }
+
+/**
+ * Returns the first line of a verdict's description, without the words that its badge repeats.
+ * @param {string} description
+ */
+export const shortenVerdict = (description) => sanitize(description.split('\n')[0].replace(/^Not checked, because /, ''));
 
 /**
  * Returns the status to display for a run.

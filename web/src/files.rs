@@ -30,12 +30,13 @@ macro_rules! files {
 }
 
 /// The files in the `page/` directory, embedded in the binary.
-static EMBEDDED: [Embedded; 73] = files![
+static EMBEDDED: [Embedded; 78] = files![
     "actions.js"
     "activity.js"
     "agents.js"
     "ansi.js"
     "api.js"
+    "approval.js"
     "artifacts.js"
     "audit.js"
     "base.js"
@@ -52,6 +53,7 @@ static EMBEDDED: [Embedded; 73] = files![
     "contributors.js"
     "criticalpath.js"
     "excerpt.js"
+    "facts.js"
     "files.js"
     "format.js"
     "graph.js"
@@ -68,6 +70,7 @@ static EMBEDDED: [Embedded; 73] = files![
     "lines.js"
     "loader.js"
     "log.js"
+    "login.js"
     "logrow.js"
     "main.js"
     "navigation.js"
@@ -77,6 +80,7 @@ static EMBEDDED: [Embedded; 73] = files![
     "people.js"
     "pipeline.js"
     "pools.js"
+    "pulls.js"
     "queue.js"
     "quotas.js"
     "refs.js"
@@ -103,6 +107,7 @@ static EMBEDDED: [Embedded; 73] = files![
     "vendor/hooks.js"
     "vendor/htm.js"
     "vendor/preact.js"
+    "verdict.js"
     "wall.js"
 ];
 

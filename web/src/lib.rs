@@ -21,7 +21,7 @@ use files::Files;
 
 /// The routes of the single-page web UI. They all serve the same HTML document, and JavaScript
 /// renders the matching view.
-const PAGE_ROUTES: [&str; 29] = [
+const PAGE_ROUTES: [&str; 31] = [
     "/",
     "/agents",
     "/agents/{name}",
@@ -39,6 +39,8 @@ const PAGE_ROUTES: [&str; 29] = [
     "/repositories",
     "/repositories/{name}",
     "/repositories/{name}/{tab}",
+    "/repositories/{name}/commits/{commit}",
+    "/repositories/{name}/pulls/{number}",
     "/runs",
     "/runs/{run}",
     "/runs/{run}/{task}/{step}",

@@ -28,7 +28,12 @@ async fn all_addresses_return_the_document_and_its_files_exist() {
     let index = text(index).await;
     let pages = ["/runs/latest/build/test", "/repositories/shop/trends", "/agents/a1", "/inbox"];
     let old_pages = ["/runs/latest", "/triggers", "/waiting", "/queue", "/wall", "/signin"];
-    for page in pages.into_iter().chain(old_pages) {
+    let verdicts = [
+        "/repositories/shop/pull-requests",
+        "/repositories/shop/pulls/7",
+        "/repositories/shop/commits/3f2a9c1",
+    ];
+    for page in pages.into_iter().chain(old_pages).chain(verdicts) {
         assert_eq!(text(get(page, ("accept", "text/html")).await).await, index, "{page}");
     }
     let known = get("/queue", ("if-none-match", &tag)).await;
