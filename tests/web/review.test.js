@@ -31,7 +31,7 @@ spec:
 
 /** @type {World} */
 let world;
-/** The only commit of the repository `app`. */
+/** The commit of the pull request. */
 let commit;
 
 const postJson = (url, body, headers = {}) => world.request(url, { method: 'POST', headers: { 'content-type': 'application/json', ...headers }, body: JSON.stringify(body) });
@@ -53,7 +53,10 @@ before(async () => {
   git('init', '--quiet', '--initial-branch=main');
   git('add', '--all');
   git('commit', '--quiet', '--message=Deploy');
+  git('checkout', '--quiet', '-b', 'topic');
+  git('commit', '--quiet', '--allow-empty', '--message=Fix the basket');
   commit = git('rev-parse', 'HEAD');
+  git('checkout', '--quiet', 'main');
   // A plain Git server has no API, so the cluster sends no requests to a forge.
   await postJson('/v1/repositories', { url: `file://${directory}`, forge: 'git', secret: WEBHOOK_SECRET, poll: '0' });
 }, { timeout: 2 * TIMEOUT });

@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
-import { mkdirSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import path from 'node:path';
 import { after, afterEach, before, describe } from 'node:test';
 
@@ -17,7 +17,8 @@ const PULL_REQUEST_URL = 'https://git.example.com/acme/shop/pull/7';
 let world;
 
 const postJson = (url, body, headers = {}) => world.request(url, { method: 'POST', headers: { 'content-type': 'application/json', ...headers }, body: JSON.stringify(body) });
-const sendHook = (kind, event) => postJson('/v1/hooks/shop', event, { 'x-gitlab-event': kind, 'x-gitlab-token': WEBHOOK_SECRET });
+const hookHeaders = (kind) => ({ 'x-gitlab-event': kind, 'x-gitlab-token': WEBHOOK_SECRET });
+const sendHook = (kind, event) => postJson('/v1/hooks/shop', event, hookHeaders(kind));
 
 function git(...args) {
   const options = { cwd: path.join(world.dir, 'shop'), env: { ...process.env, GIT_CONFIG_GLOBAL: '/dev/null' }, encoding: 'utf8' };
@@ -45,10 +46,12 @@ const ciFile = (script) => ({ '.tekton/ci.yaml': pipelineRunYaml('ci', [['unit',
 
 const reportPush = (ref) => sendHook('Push Hook', { ref, after: git('rev-parse', ref), checkout_sha: git('rev-parse', ref), user_username: 'ann' });
 
-function reportPullRequest(iid, branch, title) {
+function pullRequestEvent(iid, branch, title) {
   const request = { action: 'open', iid, title, url: PULL_REQUEST_URL, source_branch: branch, target_branch: 'main', source_project_id: 1, target_project_id: 1 };
-  return sendHook('Merge Request Hook', { user: { username: 'ann', id: 5 }, object_attributes: { ...request, author_id: 5, last_commit: { id: git('rev-parse', branch) } } });
+  return { user: { username: 'ann', id: 5 }, object_attributes: { ...request, author_id: 5, last_commit: { id: git('rev-parse', branch) } } };
 }
+
+const reportPullRequest = (...args) => sendHook('Merge Request Hook', pullRequestEvent(...args));
 
 before(async () => {
   world = await World.start();
@@ -100,19 +103,25 @@ describe('the verdict', { concurrency: false }, () => {
     await page.getByText('has another commit, or is closed').waitFor();
   });
 
-  browserTest('appears on the first page for the pull requests of the signed-in person, also without runs', async () => {
+  browserTest('explains a pull request without runs to a visitor, and lists it on its author\'s first page', async () => {
     commitFiles('typo', 'Fix a typo [skip ci]');
-    await reportPullRequest(8, 'typo', 'Fix a typo');
-    const page = await world.open('/agents', { scheme: 'dark' });
-    // This cluster has no sign-in, so the test supplies the name that the server would know.
-    await page.route('**/v1/whoami', async (route) => route.fulfill({ json: { ...await (await route.fetch()).json(), name: 'ann' } }));
-    await page.route(/author=@me/, (route) => route.continue({ url: route.request().url().replace('@me', 'ann') }));
-    await page.goto(world.relay.url);
+    const { server, dir, tenon } = await world.startSecuredCluster();
+    const admin = readFileSync(path.join(dir, 'admin.token'), 'utf8').trim();
+    writeFileSync(path.join(dir, 'secret'), WEBHOOK_SECRET);
+    await tenon(admin, 'repos', 'add', `file://${world.dir}/shop`, '--public', '--poll', '0', '--secret-file', path.join(dir, 'secret'));
+    const { token } = JSON.parse(await tenon(admin, 'tokens', 'create', 'ann', '--role', 'viewer', '-o', 'json'));
+    const page = await world.open('/repositories/shop/pulls/8', { base: server, scheme: 'dark', expected: [/status of 40[14]/] });
+    await page.getByRole('heading', { name: 'No checks for pull request 8' }).waitFor();
+    await page.request.post(`${server}/v1/hooks/shop`, { headers: hookHeaders('Merge Request Hook'), data: pullRequestEvent(8, 'typo', 'Fix a typo') });
+    await page.getByRole('status').getByText('[skip ci]').waitFor();
+
+    await page.getByRole('link', { name: 'Sign in' }).click();
+    await page.getByLabel('Token').fill(token);
+    await page.keyboard.press('Enter');
+    await page.getByRole('link', { name: 'Repositories' }).click();
     const row = page.getByRole('region', { name: 'Your pull requests' }).getByRole('listitem').filter({ hasText: 'shop #8' });
     await row.getByText('Not checked', { exact: true }).waitFor();
     await assertUsable(page);
-    await row.getByRole('link').click();
-    await page.getByRole('status').getByText('[skip ci]').waitFor();
   });
 
   browserTest('shows an unchecked main branch on the first page, and a moved tag in the approval', async () => {
