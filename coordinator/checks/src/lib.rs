@@ -14,6 +14,7 @@
 
 mod comparison;
 mod deliveries;
+mod overview;
 mod processed_commits;
 mod selection;
 mod state;
@@ -24,6 +25,7 @@ mod synchronize;
 
 pub use comparison::{Comparison, ComparisonHost, MAX_CHANGED_REFS, compare};
 pub use deliveries::{DeliveryProgress, import_reports};
+pub use overview::{CheckOverview, CheckState, Overview};
 pub use selection::{
     CommitAge, PullRequests, Selection, await_new_targets, close, correct_event, find_requests_to,
 };

@@ -133,14 +133,14 @@ impl CommitChecks {
 
     /// On a commit of the main branch, only that branch decides, together with the pull requests
     /// that bring the commit to another branch.
-    fn can_decide(&self, event: &Event) -> bool {
+    pub(crate) fn can_decide(&self, event: &Event) -> bool {
         self.main_branch.as_ref().is_none_or(|main| match event.kind {
             EventKind::Push => event.target_branch == *main,
             _ => event.target_branch != *main,
         })
     }
 
-    fn may_add_checks(&self, event: &Event) -> bool {
+    pub(crate) fn may_add_checks(&self, event: &Event) -> bool {
         let is_news = match self.suite_of(event) {
             Some(suite) => suite.is_admitted && !suite.covers(event),
             None => event.is_own_code(),

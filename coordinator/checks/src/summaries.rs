@@ -15,7 +15,7 @@ use crate::statuses::NOT_NEEDED;
 pub const SUMMARY: &str = "all checks";
 
 /// The description of a pending summary. It has no count, because each change costs a request.
-const IN_PROGRESS: &str = "Waiting for the checks of this commit";
+pub(crate) const IN_PROGRESS: &str = "Waiting for the checks of this commit";
 
 /// The maximum number of characters of a branch in the name of a summary. Forges limit the name.
 const MAX_BRANCH_CHARS: usize = 100;
@@ -84,19 +84,28 @@ impl CommitChecks {
             places.entry(common).or_default();
         }
         let add_verdict = |(name, places): (String, Vec<Place>)| {
-            let counts = |suite: &&Suite| {
-                !suite.event.is_proposal() || self.list_summaries_of(suite).contains(&name)
-            };
             let verdict = if !waiting.is_empty() {
                 Verdict::new(CommitState::Running, IN_PROGRESS)
             } else if places.is_empty() {
                 self.summarize_merged()
             } else {
-                summarize_suites(&deciding.iter().copied().filter(counts).collect::<Vec<_>>())
+                summarize_suites(&self.select_for_summary(deciding, &name))
             };
             (name, (places, verdict))
         };
         places.into_iter().map(add_verdict).collect()
+    }
+
+    /// Returns the pushes among `deciding`, and the pull requests whose target gets a summary.
+    pub(crate) fn select_for_summary<'a>(
+        &self,
+        deciding: &[&'a Suite],
+        name: &str,
+    ) -> Vec<&'a Suite> {
+        let counts = |suite: &&Suite| {
+            !suite.event.is_proposal() || self.list_summaries_of(suite).contains(name)
+        };
+        deciding.iter().copied().filter(counts).collect()
     }
 
     /// Returns the names of the summaries that show the result of a suite.
@@ -108,14 +117,19 @@ impl CommitChecks {
 
     /// Returns the common summary of a commit for which no suite needs one anymore.
     fn summarize_merged(&self) -> Verdict {
-        let is_merged = |suite: &&Suite| {
-            suite.event.is_proposal() && suite.is_admitted && suite.event.other_target().is_none()
-        };
-        match &self.suites.iter().filter(is_merged).collect::<Vec<_>>()[..] {
+        match &self.list_merged_suites()[..] {
             [] if self.main_branch.is_some() => Verdict::skipped(NOT_NEEDED),
             [] => Verdict::new(CommitState::Cancelled, "No checks were selected for this commit"),
             merged => summarize_suites(merged),
         }
+    }
+
+    /// Returns the suites of the approved pull requests to the main branch.
+    pub(crate) fn list_merged_suites(&self) -> Vec<&Suite> {
+        let is_merged = |suite: &&Suite| {
+            suite.event.is_proposal() && suite.is_admitted && suite.event.other_target().is_none()
+        };
+        self.suites.iter().filter(is_merged).collect()
     }
 
     pub(crate) fn is_summary(&self, name: &str) -> bool {
@@ -130,7 +144,7 @@ impl CommitChecks {
 }
 
 /// Combines the results of suites. The result is green only if all needed checks are known and green.
-fn summarize_suites(suites: &[&Suite]) -> Verdict {
+pub(crate) fn summarize_suites(suites: &[&Suite]) -> Verdict {
     let checks = || {
         let all = suites
             .iter()

@@ -24,6 +24,7 @@ use tenon_service::{Cluster, ClusterState, ReadState};
 use crate::listeners::ListenerIndex;
 use crate::repositories::file_cache::FileCache;
 use crate::repositories::tokens::TokenCache;
+use crate::repositories::verdict_cache::VerdictCache;
 
 /// The caches and limits of one coordinator. Clones share them.
 #[derive(Clone)]
@@ -33,6 +34,7 @@ struct Shared {
     listeners: ListenerIndex,
     forge_tokens: TokenCache,
     pipeline_files: FileCache,
+    verdicts: VerdictCache,
     /// Limits the commits that are read for requests and schedules at the same time.
     fetch_slots: Pool<String>,
     /// Limits the webhook deliveries with large pipeline files that are in memory at the same time.
@@ -45,6 +47,7 @@ impl Default for GitState {
             listeners: ListenerIndex::default(),
             forge_tokens: TokenCache::default(),
             pipeline_files: FileCache::default(),
+            verdicts: VerdictCache::default(),
             fetch_slots: new_slots(),
             delivery_slots: new_slots(),
         }))

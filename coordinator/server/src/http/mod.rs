@@ -42,7 +42,7 @@ use super::api::{Api, RequestContext};
 use super::audit::CalledMethod;
 use super::fault::http_status;
 use super::json_response::json;
-use super::runs::public::{LIST_SUMMARIES_ROUTE, PublicTarget, is_public_route};
+use super::runs::public::{LIST_ROUTES, PublicTarget, is_public_route};
 use super::{deadline, kubernetes};
 pub use openapi::generate_openapi_document;
 pub use pages::percent_encode;
@@ -63,9 +63,15 @@ struct ApiCall {
 impl ApiCall {
     /// Sets a field of a request to a variable of the path. Fails if the body has set the field to
     /// another value.
-    fn set_from_path(&mut self, variable: &str, field: &mut String) -> Result<()> {
-        let value = self.path.remove(variable).unwrap_or_default();
-        if field.is_empty() || *field == value {
+    fn set_from_path<T>(&mut self, variable: &str, field: &mut T) -> Result<()>
+    where
+        T: std::str::FromStr + Default + PartialEq,
+    {
+        let Ok(value) = self.path.remove(variable).unwrap_or_default().parse::<T>() else {
+            let message = format!("the {variable} in the path is invalid");
+            return Err(Fault::new(codes::INVALID_FIELD, message).field(variable));
+        };
+        if *field == T::default() || *field == value {
             *field = value;
             return Ok(());
         }
@@ -219,7 +225,7 @@ async fn find_public_reader(
     if !is_public_route(route.id) || reads_everything() {
         return Ok(None);
     }
-    if route.id == LIST_SUMMARIES_ROUTE {
+    if LIST_ROUTES.contains(&route.id) {
         // The handler selects the repositories by the caller's own roles, even if it has none.
         let has_no_role = caller.for_method(route.permission).is_err();
         return Ok((has_no_role && api.has_public_repositories().await?).then(|| caller.clone()));

@@ -54,11 +54,16 @@ pub enum PublicTarget {
 /// The ID of the HTTP route that lists all repositories whose runs the caller can read.
 pub const LIST_SUMMARIES_ROUTE: &str = "listRepositorySummaries";
 
+/// The IDs of the HTTP routes whose handlers select repositories by the caller's own roles.
+pub const LIST_ROUTES: [&str; 2] = [LIST_SUMMARIES_ROUTE, "listPullRequests"];
+
 /// Returns whether the HTTP route with this ID serves the runs of public repositories. Event streams
 /// are not included, because their sequence numbers count the events of all runs.
 pub fn is_public_route(id: &str) -> bool {
     ["listRuns", "getRun", "getRunTasks", "readLog", "markLog", "searchLogs"].contains(&id)
-        || [LIST_SUMMARIES_ROUTE, "getRepositorySummary"].contains(&id)
+        || ["getPullRequestVerdict", "getCommitVerdict", "getBranchVerdict"].contains(&id)
+        || id == "getRepositorySummary"
+        || LIST_ROUTES.contains(&id)
 }
 
 impl PublicRepository {

@@ -66,6 +66,21 @@ pub struct RepositorySummary {
     /// The reason why the forge currently rejects a commit status. Only members see it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub status_error: Option<String>,
+    /// The verdict for the latest commit of the main branch. The runs in `pipelines` can belong to
+    /// older commits. Missing if the commit is unknown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub head: Option<HeadSummary>,
+}
+
+/// The verdict for the latest commit of a main branch.
+#[derive(Debug, Serialize, JsonSchema)]
+pub struct HeadSummary {
+    /// The ID of the commit.
+    pub commit: String,
+    /// `passed`, `failed`, `cancelled`, `running`, `waiting` or `unchecked`.
+    pub state: String,
+    /// The description that the forge gets, or the reason why there is no result.
+    pub description: String,
 }
 
 /// A pipeline of a main branch.
@@ -194,7 +209,10 @@ impl Api {
             node.mark_pending_approvals(pipelines.map(|pipeline| &mut pipeline.run));
             Ok(page)
         };
-        self.read_history(&RequestContext { stale: true, ..context }, read).await
+        let context = RequestContext { stale: true, ..context };
+        let mut page = self.read_history(&context, read).await?;
+        self.add_main_heads(&mut page.repositories, &context).await?;
+        Ok(page)
     }
 
     /// Returns a repository with its recent branches, tags and pull requests.
@@ -212,7 +230,10 @@ impl Api {
         let read = move |node: &Handle, index: &SearchIndex| {
             RepositoryReader::new(node, index, &repository, &caller).read_details(max_runs(&caller))
         };
-        self.read_history(&RequestContext { stale: true, ..context }, read).await
+        let context = RequestContext { stale: true, ..context };
+        let mut details = self.read_history(&context, read).await?;
+        self.add_main_heads(std::slice::from_mut(&mut details.repository), &context).await?;
+        Ok(details)
     }
 }
 
@@ -331,6 +352,7 @@ impl<'a> RepositoryReader<'a> {
                 .read_status_rejection(&self.repository.name)?
                 .filter(|_| self.is_member)
                 .map(|rejection| rejection.message),
+            head: None,
         })
     }
 

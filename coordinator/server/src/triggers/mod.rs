@@ -11,3 +11,4 @@ mod repository_settings;
 pub(crate) mod reviews;
 pub(crate) mod schedules;
 mod shared_webhooks;
+mod verdicts;

@@ -7,6 +7,7 @@ const ROLES: &str = "viewer submitter operator admin metrics backup join executo
 const RUN_STATUSES: &str =
     "pending running interrupted succeeded failed infrafailed timeout cancelled";
 const FINAL_STATUSES: &str = "succeeded failed infrafailed skipped not-run timeout cancelled";
+const VERDICT_STATES: &str = "passed failed cancelled running waiting unchecked";
 const SINK_FORMATS: &str = "webhook cloudevents slack mattermost teams discord matrix";
 
 /// Stands for the empty string in [`ENUMS`].
@@ -32,6 +33,7 @@ const ENUMS: &[(&str, &[&str])] = &[
     ("DeliveryStatus.state", &[EMPTY, "running succeeded failed cancelled skipped held"]),
     ("Detail.severity", &["error warning"]),
     ("DirectoryCacheView.status", &["hit miss"]),
+    ("HeadSummary.state", &[VERDICT_STATES]),
     ("IdTokenKey.algorithm", &["ES256 RS256"]),
     ("IdTokenKey.state", &["next current previous"]),
     ("LogLine.stream", &["stdout stderr"]),
@@ -63,6 +65,9 @@ const ENUMS: &[(&str, &[&str])] = &[
     ("TestView.state", &["broken flaky mended"]),
     ("TokenInfo.kind", &["api agent node"]),
     ("TokenInfo.role", &[EMPTY, ROLES]),
+    ("Verdict.state", &[VERDICT_STATES]),
+    ("VerdictCheck.state", &["passed failed cancelled running waiting skipped"]),
+    ("VerdictSource.kind", &["pull-request branch tag"]),
     ("WaitingItem.kind", &["pull-request approval release"]),
     ("WaitingView.waitsFor", &["agent quota approval release runs"]),
     ("WhoAmIResponse.role", &[EMPTY, ROLES]),
