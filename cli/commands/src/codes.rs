@@ -4,6 +4,10 @@ pub use tenon_agent::codes::*;
 pub use tenon_fault::codes::*;
 pub use tenon_kubernetes_backend::codes::*;
 
+pub const CLONE_AMBIGUOUS: &str = "clone/ambiguous"; // Several repositories of the cluster match the remote of the clone.
+pub const CLONE_MISSING: &str = "clone/missing"; // The current directory is not in a Git clone.
+pub const CLONE_NOT_CONNECTED: &str = "clone/not-connected"; // No remote of the clone is a repository of the cluster.
+pub const CLONE_UNREADABLE: &str = "clone/unreadable"; // Git cannot read the current commit of the clone.
 pub const CONFIG_INVALID: &str = "config/invalid"; // A config file is invalid.
 pub const CONFIG_MISSING: &str = "config/missing"; // There is no `tenon.toml` to trust.
 pub const CONFIG_UNTRUSTED: &str = "config/untrusted"; // The project's `tenon.toml` has settings that need `tenon trust`.

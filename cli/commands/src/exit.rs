@@ -22,8 +22,10 @@ pub enum Exit {
     TaskFailed = 5,
     /// The run or a task exceeded its timeout.
     Timeout = 6,
-    /// `tenon runs wait` timed out while a run was still in progress. The `timeout` program uses
-    /// the same code.
+    /// `tenon status` has found no result, and expects none until a person acts.
+    Unchecked = 7,
+    /// `tenon runs wait` timed out while a run was still in progress, or `tenon status` has found
+    /// checks in progress. The `timeout` program uses the same code.
     StillRunning = 124,
     /// The user cancelled the command or the run.
     Cancelled = 130,

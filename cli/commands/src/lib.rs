@@ -16,11 +16,13 @@ pub mod codes;
 mod complete;
 mod config;
 mod coordinators;
+mod current_clone;
 mod dev;
 mod doctor;
 mod events;
 mod executors;
 pub mod exit;
+mod failed_steps;
 #[cfg(test)]
 mod format_tests;
 mod graph;
@@ -64,6 +66,7 @@ mod service_accounts;
 mod shell;
 pub mod signals;
 mod sinks;
+mod status;
 mod steps;
 mod task_names;
 pub mod terminal;
@@ -191,7 +194,10 @@ fn execute(coordinators: &CoordinatorCommands) -> Result<Exit, Failure> {
         }
         Command::Runs(args) => runs::execute_runs(&args.command, server, &state_dir),
         Command::Artifacts(args) => artifacts::execute_artifacts(&args.command, server, &state_dir),
-        Command::Logs(args) => logs::print_logs(&*runs::open(server, &state_dir)?, &args),
+        Command::Status(args) => status::status(&args, server, is_typed(&matches, "server")),
+        Command::Logs(args) => {
+            logs::execute_logs(&args, server, &state_dir, is_typed(&matches, "run"))
+        }
         Command::Tests(args) => {
             test_reports::tests(&*runs::open(server, &state_dir)?, &args.command)
         }
@@ -245,6 +251,12 @@ fn execute(coordinators: &CoordinatorCommands) -> Result<Exit, Failure> {
         Command::Man(args) => pages::man(&all_commands, &args),
         Command::HelpConfig => terminal::print(config::HELP).map(|()| Exit::Success),
     }
+}
+
+/// Returns whether an argument of the subcommand is on the command line.
+fn is_typed(matches: &clap::ArgMatches, id: &str) -> bool {
+    let source = matches.subcommand().and_then(|(_, matches)| matches.value_source(id));
+    source == Some(ValueSource::CommandLine)
 }
 
 /// Parses options of `tenon run` for another command that executes runs. It selects the files and

@@ -5,7 +5,7 @@ use clap::Command;
 /// The headings and their commands, with the everyday commands first. Each command must be in
 /// exactly one group.
 const GROUPS: [(&str, &str); 8] = [
-    ("Run pipelines", "run init validate runs logs shell doctor"),
+    ("Run pipelines", "run init validate status runs logs shell doctor"),
     ("Write pipelines", "list graph steps schema trust"),
     ("Inspect results", "artifacts tests trends events badges"),
     ("Manage stored data", "cache claims images secrets retention"),

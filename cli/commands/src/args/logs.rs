@@ -10,6 +10,7 @@ use tenon_tekton::duration::GoDuration;
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
     tenon logs\n  \
+    tenon logs --failed\n  \
     tenon logs latest --task test --step unit\n  \
     tenon logs latest --tail 20 --follow\n  \
     tenon logs latest --search 'panicked at'\n  \
@@ -19,6 +20,11 @@ pub struct LogsArgs {
     /// The run: its ID, the beginning of its ID, its name (e.g. shop/ci#4), or `latest`
     #[arg(default_value = "latest")]
     pub run: String,
+
+    /// Print only the failed steps of failed tasks; with a cluster and without a run, those of the
+    /// failed checks of the current branch
+    #[arg(long, conflicts_with_all = ["numbered", "follow", "since"])]
+    pub failed: bool,
 
     /// Print only the output of this task
     #[arg(long, value_name = "NAME")]

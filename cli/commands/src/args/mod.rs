@@ -47,6 +47,7 @@ mod secrets;
 mod service_accounts;
 mod shell;
 mod sinks;
+mod status;
 mod steps;
 mod test_reports;
 mod trends;
@@ -118,6 +119,7 @@ pub use service_accounts::{
 };
 pub use shell::{OnFailureArgs, OnFailureChoice, ShellArgs};
 pub use sinks::{SinkChoice, SinksAddArgs, SinksArgs, SinksCommand};
+pub use status::CheckStatusArgs;
 pub use steps::{StepsArgs, StepsCommand};
 pub use test_reports::{TestFilterArgs, TestsArgs, TestsCommand};
 pub use trends::{BadgesArgs, BadgesCommand, PipelineScopeArgs, RunsCompareArgs, TrendsArgs};
@@ -192,6 +194,7 @@ pub enum Command {
     Validate(ValidateArgs),
     List(ListArgs),
     Graph(GraphArgs),
+    Status(CheckStatusArgs),
     Runs(RunsArgs),
     Logs(LogsArgs),
     Artifacts(ArtifactsArgs),

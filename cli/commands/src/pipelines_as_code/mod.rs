@@ -27,6 +27,7 @@ use checkout::{Checkout, PULL_REQUEST_NUMBER};
 pub use checkout_changes::{ChangedFile, CheckoutChanges, FileMode, merge_versions};
 pub use commit_checks::check_as_commit;
 use local_library::LocalLibrary;
+pub use project_git::{ProjectGit, find_working_tree};
 use select_runs::{SelectedRuns, select_runs};
 use tenon_intake::as_code::{
     AnnotationResolver, ConflictingObjects, PlaceholderFiller, TriggerEvent, TriggerKind,
