@@ -119,7 +119,14 @@ impl VerdictReader<'_> {
         subject.checks.anticipate_reruns(&reruns);
         for check in subject.checks.unfinished_checks_mut() {
             let id = check.runs.last().and_then(|run| run.parse().ok()).unwrap_or_default();
-            check.verdict = read_verdict(self.git.clone(), id, check.secret_help.clone()).await?;
+            // A run has its status a moment before its last events, which contain the cause of a failure.
+            let index = self.git.state()?.index.clone();
+            let record = blocking(move || Ok(index.get(id)?)).await?;
+            let is_complete = record.is_none_or(|record| record.objects.is_some());
+            let latest = read_verdict(self.git.clone(), id, check.secret_help.clone()).await?;
+            if is_complete || !latest.is_final() {
+                check.verdict = latest;
+            }
         }
         let mut verdict = to_verdict(scope, &subject);
         if asks_for_branch
