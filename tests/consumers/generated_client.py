@@ -188,6 +188,10 @@ def use_repositories(api: CheckedClient, services: Services) -> None:
     opened = {"action": "opened", "pull_request": request, "sender": stranger}
     deliver(api, repository, "pull_request", opened | {"repository": repository.description})
     assert api("listWaiting")["items"]
+    assert api("listPullRequests")["pullRequests"]
+    api("getPullRequestVerdict", "app", "1")
+    assert api("getCommitVerdict", "app", repository.head)["checks"]
+    api("getBranchVerdict", "app")
     decision = {"repository": "app", "number": 1, "commit": repository.head}
     api("decidePullRequest", body=decision | {"approved": True, "always": True})
     assert api("listContributors")["contributors"]

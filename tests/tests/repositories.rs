@@ -17,6 +17,7 @@ mod same_names;
 mod secrets;
 mod service_accounts;
 mod shapes;
+mod status;
 pub mod world;
 
 use std::os::unix::fs::PermissionsExt;

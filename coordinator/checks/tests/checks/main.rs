@@ -6,4 +6,5 @@ mod forge;
 mod histories;
 mod invariants;
 mod leader;
+mod overview;
 mod stories;

@@ -9,3 +9,4 @@ mod references;
 mod renewal;
 mod slow_forges;
 mod snapshots;
+mod verdicts;

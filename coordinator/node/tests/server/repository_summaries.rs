@@ -97,6 +97,7 @@ async fn people_outside_the_namespace_only_see_the_summaries_of_public_repositor
     // The client `0` is anonymous, and `s` only has a role in another namespace.
     let refusal = shop.get('0', "/v1/runs").await;
     assert_eq!(shop.get('0', SUMMARIES).await, refusal);
+    assert_eq!(shop.get('0', "/v1/pull-requests").await, refusal);
     assert_eq!(shop.get('s', SUMMARIES).await.1["repositories"], json!([]));
 
     shop.add_repository("app", true).await;
@@ -109,8 +110,18 @@ async fn people_outside_the_namespace_only_see_the_summaries_of_public_repositor
         assert_eq!(details["branches"][0]["runs"][0]["origin"]["name"], "", "{details}");
     }
     for name in ["other", "unknown"] {
-        assert_eq!(shop.get('0', &summary(name)).await, refusal);
-        assert_eq!(shop.get('s', &summary(name)).await.1["code"], "not-found/repository");
+        for route in ["summary", "verdict", "pull-requests/1", "commits/1234567"] {
+            let path = format!("/v1/repositories/{name}/{route}");
+            assert_eq!(shop.get('0', &path).await, refusal);
+            assert_eq!(shop.get('s', &path).await.1["code"], "not-found/repository");
+        }
+        let listed = shop.get('0', &format!("/v1/pull-requests?repository={name}")).await.1;
+        assert_eq!(listed["code"], "not-found/repository");
+    }
+    for client in ['0', 's'] {
+        let unknown = shop.get(client, "/v1/repositories/app/pull-requests/1").await.1;
+        assert_eq!(unknown["code"], "not-found/pull-request");
+        assert_eq!(shop.get(client, "/v1/pull-requests").await.1["pullRequests"], json!([]));
     }
     assert_eq!(shop.get('0', "/v1/waiting/count").await, refusal);
 
