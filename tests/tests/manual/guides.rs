@@ -182,13 +182,14 @@ fn a_red_pull_request_is_reproduced_and_fixed() {
     const STATUS: &str = "Pipelines as Code CI / all checks";
     let world = World::start();
     let reader = Reader::open(&world, "red-pull-request");
-    let (shop, error) = (&reader.shop, reader.shown("error:"));
+    let (shop, error) = (&reader.shop, reader.shown("[test : test] error:"));
     assert_eq!(shop.pushed("main", &reader.files()), ["ci"]);
     reader.wait_for_status(STATUS, "success");
 
     reader.run("Simplify the tax", 0);
     assert_eq!(reader.propose(1, "opened"), ["ci"]);
     reader.wait_for_status(STATUS, "failure");
+    assert_prints(&reader.run("tenon status", 5), reader.shown("CHECK").lines().last().unwrap());
     assert_prints(&reader.run("tenon logs", 0), error);
     assert_prints(&reader.run("tenon runs reproduce", 5), error);
 
@@ -199,5 +200,6 @@ fn a_red_pull_request_is_reproduced_and_fixed() {
 
     reader.run("Round the tax again", 0);
     assert_eq!(reader.propose(1, "synchronize"), ["ci"]);
+    assert_prints(&reader.run("tenon status --wait", 0), "passed: 1 passed");
     reader.wait_for_status(STATUS, "success");
 }
