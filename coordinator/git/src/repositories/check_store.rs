@@ -118,7 +118,7 @@ impl PullRequests for CheckStore<'_> {
 pub struct CheckRecords<'a>(pub &'a dyn ReadState);
 
 impl CheckRecords<'_> {
-    fn read_record<T: Record>(&self, key: &ObjectKey) -> Result<Option<(T, u64)>> {
+    pub(super) fn read_record<T: Record>(&self, key: &ObjectKey) -> Result<Option<(T, u64)>> {
         let stored = if key.is_sound() { self.0.state()?.stored_object(key)? } else { None };
         let Some(stored) = stored else { return Ok(None) };
         let record = T::deserialize(&*stored.content).map_err(Fault::internal)?;

@@ -9,9 +9,10 @@ use std::ops::ControlFlow;
 use serde::Deserialize as _;
 use tenon_checks::{CommitChecks, Head, Record as _};
 use tenon_fault::{Fault, Result, codes};
-use tenon_forge::{Event, EventKind, Repository, to_full_ref, to_web_url};
+use tenon_forge::{BranchSnapshot, Event, EventKind, Repository, to_full_ref, to_web_url};
 use tenon_replica::replica::ObjectKey;
 use tenon_service::ReadState as _;
+use tenon_service::object_keys::branches_key;
 
 use super::CheckRecords;
 use super::keys::repository_scope;
@@ -154,7 +155,22 @@ impl SubjectFinder<'_> {
             return Ok(None);
         }
         let branch = Event { target_branch: name.to_owned(), ..Event::default() };
-        self.find_latest(&branch, self.read_head(&branch)?.as_ref())
+        match self.find_latest(&branch, self.read_head(&branch)?.as_ref())? {
+            None => self.find_unchanged(branch),
+            found => Ok(found),
+        }
+    }
+
+    /// Returns the commit of a branch that has not changed since the repository was connected.
+    fn find_unchanged(&self, branch: Event) -> Result<Option<Subject>> {
+        let key = branches_key(&self.repository.name);
+        let (snapshot, _) = CheckRecords(self.git).read_record::<BranchSnapshot>(&key)?.unzip();
+        let snapshot = snapshot.filter(|snapshot| self.repository.accepts(&snapshot.registration));
+        let commit =
+            snapshot.and_then(|mut snapshot| snapshot.branches.remove(&branch.target_branch));
+        let Some(commit) = commit else { return Ok(None) };
+        let checks = self.read_checks(&commit)?;
+        Ok(Some(self.create_subject(Event { commit, ..branch }, checks, true)))
     }
 
     fn find_commit(&self, prefix: &str) -> Result<Option<Subject>> {
