@@ -321,7 +321,12 @@ impl Selection {
             }
             known => known.unwrap_or_default(),
         };
-        head.event = self.event.to_state();
+        let earlier = std::mem::replace(&mut head.event, self.event.to_state());
+        if self.event.number.is_some() && head.event.author_name.is_empty() {
+            // The event of a command does not name the author of its pull request.
+            let Event { author, author_name, author_account, page, .. } = earlier;
+            head.event = Event { author, author_name, author_account, page, ..head.event };
+        }
         head.registration = repository.registration();
         (head.is_main, head.is_admitted, head.is_baseline) =
             (self.is_main(), self.is_admitted || was_admitted, false);
