@@ -49,6 +49,7 @@ pub mod time;
 pub mod trace;
 pub mod trace_state;
 pub mod usage;
+pub mod wording;
 pub mod work;
 
 pub use claims::Claim;

@@ -287,7 +287,7 @@ fn a_run_of_this_machine_runs_again_from_what_failed() {
     let run = ["run", "-f", "p.yaml", "-f", "secret.yaml", "-w", "here=here", "-q"];
     tenon.tenon(&run).expect(5);
     let explained = tenon.tenon(&["runs", "explain"]).expect(0).stdout;
-    assert!(explained.contains("StepFailed: \"step-s\" exited with code 1"), "{explained}");
+    assert!(explained.contains("step s exited with code 1"), "{explained}");
     let first = tenon.tenon(&["runs", "list", "-o", "json"]).expect(0).stdout;
     let first: serde_json::Value = serde_json::from_str(&first).unwrap();
 

@@ -95,7 +95,7 @@ fn credentials_are_used_wherever_they_are() {
     assert!(said.log().is_empty());
     let text = said.stdout + &said.stderr;
     assert!(text.contains(&image), "{text}");
-    assert!(text.contains("TaskRunImagePullFailed"), "{text}");
+    assert!(text.contains("failed to pull the image"), "{text}");
 }
 
 #[test]

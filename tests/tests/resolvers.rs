@@ -95,7 +95,7 @@ fn a_pipeline_its_tasks_and_their_step_actions() {
     tenon.tenon(&["runs", "rerun", "latest"]).expect(0);
     let said = tenon.run(&yaml.replace("pipeline.yaml", "other.yaml"), &["--offline"]).expect(4);
     assert!(said.stderr.contains("was not fetched before"), "{}", said.stderr);
-    assert!(said.stderr.contains("CouldntGetPipeline"), "{}", said.stderr);
+    assert!(said.stderr.contains("cannot load the Pipeline"), "{}", said.stderr);
 }
 
 #[test]
@@ -156,13 +156,7 @@ fn all_that_is_missing_is_named_at_once() {
     let said = tenon
         .tenon(&[&["run", "-f", file, "-p", "who-knows=ftp://x"], &limit[..]].concat())
         .expect(4);
-    assert!(
-        said.stderr.contains(
-            "CouldntGetTask: Pipeline default/p can't be Run; it contains Tasks that don't exist"
-        ),
-        "{}",
-        said.stderr
-    );
+    assert!(said.stderr.contains("cannot load the Task"), "{}", said.stderr);
     assert!(said.stderr.contains("url ftp://x is not a valid http(s) url"), "{}", said.stderr);
     // Each reference is reported once, with its position.
     assert_eq!(said.stderr.matches("/gone' is not found").count(), 1, "{}", said.stderr);

@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use std::ops::ControlFlow;
 
 use tenon_engine::event::Status;
-use tenon_engine::{Event, Kind, Time};
+use tenon_engine::{Event, Kind, Time, wording};
 use tenon_excerpt::{
     Excerpt, ExcerptFinder, FailureCause, LineKind, MAX_LINE_CHARS, SEARCHED_LINES,
 };
@@ -233,7 +233,8 @@ pub fn find_failure_cause<R: Records>(
 ) -> Result<Option<FailureCause>, R::Error> {
     let Some((failure, step)) = index.failure() else { return Ok(None) };
     let Some(step) = step else {
-        let message = failure.message.lines().next().unwrap_or_default();
+        let message = wording::describe("", &failure.message);
+        let message = message.lines().next().unwrap_or_default();
         let title = format!("{}: {}", failure.task, remove_control_characters(message, false));
         return Ok(Some(FailureCause { title, excerpt: Vec::new() }));
     };

@@ -5,7 +5,7 @@
 
 use serde_json::{Value, json};
 use tenon_engine::event::Status;
-use tenon_engine::failed_start::display_message;
+use tenon_engine::wording::describe;
 use tenon_engine::{Event, PipelineKey, RunId, Time, VerifiedOrigin};
 use tenon_excerpt::FailureCause;
 
@@ -162,10 +162,13 @@ impl ChatNotice {
             _ => (Tone::Bad, "failed"),
         };
         let FailureCause { title, excerpt } = cause.unwrap_or_else(|| FailureCause {
-            title: event.message.clone().filter(|_| tone == Tone::Bad).unwrap_or_default(),
+            title: describe(
+                "",
+                event.message.as_deref().filter(|_| tone == Tone::Bad).unwrap_or_default(),
+            ),
             excerpt: Vec::new(),
         });
-        let first = display_message(&title).lines().next().unwrap_or_default();
+        let first = title.lines().next().unwrap_or_default();
         let mut rest = how.to_owned();
         if !first.is_empty() {
             rest.push_str(": ");

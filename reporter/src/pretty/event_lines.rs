@@ -1,6 +1,7 @@
 //! Converts events other than step output to a line of text for people.
 
 use tenon_engine::event::{Event, Kind, Status};
+use tenon_engine::wording::describe;
 
 use super::cache_lines;
 use super::escape::escape_controls;
@@ -117,9 +118,10 @@ fn event_text(event: &Event, tasks: &Tasks, style: Style) -> Option<String> {
             let is_explained = tasks.row(event).is_some_and(|row| row.explains_itself());
             let why = match status {
                 Status::Succeeded => None,
-                _ if is_explained => event.reason.clone(),
+                _ if is_explained => event.reason.as_deref().map(|reason| describe(reason, "")),
                 _ => super::tasks::stated_skip_reason(event).or_else(|| reason_and_message(event)),
             };
+            let why = why.filter(|why| !why.is_empty());
             let why = why.map(|why| format!(": {why}")).unwrap_or_default();
             let cached = cache_lines::status_suffix(event);
             format!("{}{why}{cached}", style.paint(paint, &format!("{sign} {word}{took}")))
@@ -194,16 +196,10 @@ fn step_end_text(event: &Event, tasks: &Tasks, style: Style) -> Option<String> {
     }
 }
 
-/// Combines the reason and the message of an event. Returns `None` if it has neither.
+/// Describes the reason and the message of an event. Returns `None` if there is nothing to say.
 fn reason_and_message(event: &Event) -> Option<String> {
-    let message = event.message.as_ref().map(|message| {
-        let lines: Vec<_> =
-            message.lines().map(|line| remove_control_characters(line, false)).collect();
-        lines.join("\n    ")
-    });
-    match (&event.reason, message) {
-        (Some(reason), Some(message)) => Some(format!("{reason}: {message}")),
-        (Some(reason), None) => Some(reason.clone()),
-        (None, message) => message,
-    }
+    let reason = event.reason.as_deref().unwrap_or_default();
+    let text = describe(reason, event.message.as_deref().unwrap_or_default());
+    let lines: Vec<_> = text.lines().map(|line| remove_control_characters(line, false)).collect();
+    Some(lines.join("\n    ")).filter(|text| !text.is_empty())
 }

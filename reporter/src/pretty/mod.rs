@@ -56,6 +56,9 @@ pub struct Options {
     pub refusals_told: bool,
     /// Whether to omit the warnings of agents, because the caller prints them.
     pub omits_warnings: bool,
+    /// Whether the run gets the Secrets that a cluster stores for its namespace. If so, the summary
+    /// says how to store a missing one.
+    pub uses_stored_secrets: bool,
 }
 
 impl Options {
@@ -69,6 +72,7 @@ impl Options {
             timestamps: false,
             refusals_told: false,
             omits_warnings: false,
+            uses_stored_secrets: false,
         }
     }
 }
@@ -166,6 +170,10 @@ impl Pretty {
                     self.options.live,
                     &mut self.pending,
                 );
+                let namespace = end.namespace.filter(|_| self.options.uses_stored_secrets);
+                if let Some(namespace) = namespace {
+                    summary::write_secret_hints(&self.tasks, &namespace, style, &mut self.pending);
+                }
             }
         }
         Ok(())

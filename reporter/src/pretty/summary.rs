@@ -1,7 +1,10 @@
 //! The summary at the end of a run: a table of all tasks, the results, a line with the status, and
 //! the error of each failed step and sidecar.
 
+use std::collections::BTreeSet;
+
 use tenon_engine::event::{Event, Status};
+use tenon_engine::wording::{MissingSecret, describe};
 
 use super::escape::TerminalText;
 use super::style::{Paint, Style, status_words};
@@ -47,10 +50,9 @@ pub fn write(
     // For a TaskRun without a Pipeline, the message is shown below.
     let is_told = |row: &TaskRow| row.explains_itself() && row.message == end.message;
     let message = end.message.as_deref().filter(|_| !tasks.rows().iter().any(is_told));
-    let message = message.map(tenon_engine::failed_start::display_message);
-    let reason = [end.reason.as_deref(), message].into_iter().flatten();
-    let reason = reason.filter(|_| end.status != Some(Status::Succeeded)).collect::<Vec<_>>();
-    let line = [&[head.as_str()], &reason[..]].concat().join(": ");
+    let why = describe(end.reason.as_deref().unwrap_or_default(), message.unwrap_or_default());
+    let has_cause = !why.is_empty() && end.status != Some(Status::Succeeded);
+    let line = if has_cause { format!("{head}: {why}") } else { head.clone() };
     let text = match wraps {
         true => wrap(&line, columns.saturating_sub(2)).join("\n  "),
         false => line,
@@ -63,6 +65,17 @@ pub fn write(
     // The errors come last, so that they stay visible however long the table is.
     for row in tasks.rows() {
         write_failure(row, style, out);
+    }
+}
+
+/// Appends the commands that store the Secrets without which tasks of a cluster could not start.
+pub fn write_secret_hints(tasks: &Tasks, namespace: &str, style: Style, out: &mut TerminalText) {
+    let advise = |row: &TaskRow| {
+        Some(MissingSecret::find(&describe("", row.message.as_deref()?))?.advice(namespace))
+    };
+    let refused = tasks.rows().iter().filter(|row| row.explains_itself());
+    for hint in refused.filter_map(advise).collect::<BTreeSet<_>>() {
+        out.push_str(&format!("{} {hint}\n", style.paint(Paint::WARN, "hint:")));
     }
 }
 
@@ -135,7 +148,7 @@ fn write_excerpt(row: &TaskRow, failure: &Failure, style: Style, out: &mut Termi
 /// Appends the error message of a task that failed without a failed step, for example because an
 /// image pull failed.
 fn write_message(row: &TaskRow, style: Style, out: &mut TerminalText) {
-    let Some(message) = &row.message else { return };
+    let Some(message) = row.message.as_deref().map(|message| describe("", message)) else { return };
     let warning = row.start_warning.as_deref();
     let lines = message.lines().chain(row.slow_pulls.as_deref()).chain(warning);
     let lines: Vec<_> = lines.map(|line| remove_control_characters(line, false)).collect();
@@ -207,8 +220,8 @@ fn write_table(
 fn displayed_reason(row: &TaskRow) -> String {
     match (row.status, &row.reason, &row.message) {
         (Some(Status::Succeeded), _, _) => row.cache_hit.clone().unwrap_or_default(),
-        (_, Some(reason), _) => first_line(reason).to_owned(),
-        (_, None, Some(message)) => first_line(message).to_owned(),
+        (_, Some(reason), _) => first_line(&describe(reason, "")).to_owned(),
+        (_, None, Some(message)) => first_line(&describe("", message)).to_owned(),
         (None, None, None) => match (&row.progress, &row.step) {
             (Some(progress), _) => progress.clone(),
             (None, Some((step, _))) => format!("step {step}"),

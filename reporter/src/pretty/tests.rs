@@ -128,20 +128,20 @@ p-run (p)  run 01HF7YAT00000000000000000A
 [build(os=linux,v=1) : compile] hello
 [build(os=linux,v=1) : compile] wörld
 [build(os=linux,v=1) : compile] ✗ exit code 7
-[build(os=linux,v=1)] ↻ attempt 1 failed (StepFailed), retrying
+[build(os=linux,v=1)] ↻ attempt 1 failed (a step failed), retrying
 [build(os=linux,v=1)] started, attempt 2
-[build(os=linux,v=1)] ✗ failed in 3.1s: Failed: \"step-compile\" exited with code 7
+[build(os=linux,v=1)] ✗ failed in 3.1s: step compile exited with code 7
 [t] ✓ succeeded in 8.0s
-[deploy] ○ skipped: When Expressions evaluated to false
+[deploy] ○ skipped: `when` is false
 
   TASK                STATUS        DURATION ATTEMPTS  REASON
-  build(os=linux,v=1) ✗ failed          8.0s        2  Failed
+  build(os=linux,v=1) ✗ failed          8.0s        2
   t                   ✓ succeeded       8.0s        1
-  deploy              ○ skipped            -        -  When Expressions evaluat…
+  deploy              ○ skipped            -        -  `when` is false
 
   digest = sha256:1
 
-✗ p-run failed in 12.0s: Failed: Tasks Completed: 2 (Failed: 1, Cancelled 0), Skipped: 1
+✗ p-run failed in 12.0s: 1 task failed, 1 succeeded, 1 skipped
 
 build(os=linux,v=1) : compile ended with exit code 7, last 2 lines:
   hello
@@ -194,7 +194,7 @@ fn failure_without_failed_step_shows_its_reason() {
     events.extend(events_of_failed_run().pop());
     let out = show(&mut pretty(false, false), &events);
     assert!(out.contains("\nt failed:\n  failed to pull image \"nosuch\"\n"), "{out}");
-    assert!(out.contains("[t] ✗ failed: TaskRunImagePullFailed\n"), "{out}");
+    assert!(out.contains("[t] ✗ failed: cannot pull an image\n"), "{out}");
 }
 
 #[test]

@@ -77,7 +77,7 @@ fn on_docker_a_private_image_needs_credentials_that_the_registry_accepts() {
             "spec": {"podTemplate": pod, "taskSpec": {"steps": [step]}},
         });
         let run = tenon.run(&format!("{secret}\n---\n{run}\n"), &[]);
-        assert!(run.code == 0 || run.stdout.contains("TaskRunImagePullFailed"), "{run:?}");
+        assert!(run.code == 0 || run.stdout.contains("failed to pull the image"), "{run:?}");
         run.code == 0
     };
     let name = format!("{}/team/app:1", registry.address());

@@ -246,7 +246,7 @@ fn an_image_that_is_not_there_is_named() {
     let absent = "127.0.0.1:9/no/such:image";
     let said = tenon.run(&yaml(absent), &[]).expect(5);
     let told = said.stdout + &said.stderr;
-    assert_eq!(told.matches("The pod errored").count(), 1, "{told}");
+    assert_eq!(told.matches("failed to pull the image").count(), 1, "{told}");
     assert!(!told.contains("open a shell"), "no step has failed: {told}");
     let said = tenon.tenon(&["shell"]).expect(2);
     assert!(said.stderr.contains("task t never started a step"), "{}", said.stderr);

@@ -275,6 +275,7 @@ fn a_rerun_cannot_keep_a_result_whose_secret_was_limited_since() {
     world.ended(&repeated);
     let shown = world.fleet.ask(&["runs", "show", &repeated]).stdout;
     assert!(shown.contains("the Secret deploy is limited to tag v*"), "{shown}");
+    assert!(!shown.contains("tenon secrets set"), "{shown}");
 }
 
 #[test]

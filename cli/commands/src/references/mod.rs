@@ -114,9 +114,9 @@ pub fn reference_errors(runs: &[PreparedRun]) -> Vec<String> {
 
 /// Shortens the error message of a run if it repeats an error that has already been printed.
 pub fn omit_reported_errors<'m>(message: &'m str, reported: &[String]) -> &'m str {
-    let is_reported = reported.iter().any(|why| message.contains(why));
-    let (summary, _) = message.split_once(": ").filter(|_| is_reported).unwrap_or((message, ""));
-    summary
+    let start = reported.iter().filter_map(|why| message.find(why)).min();
+    let summary = start.and_then(|start| Some(message[..start].rsplit_once(": ")?.0));
+    summary.unwrap_or(message)
 }
 
 /// Tries to resolve the remote references in the documents, and returns a warning for each one that

@@ -316,11 +316,8 @@ async fn print_end(
     let is_reported =
         args.output == Output::Pretty && run.tasks.unwrap_or_default() != TaskCounts::default();
     if exit != Exit::Success && !is_reported {
-        terminal::note(&format!(
-            "{}: {}",
-            run.reason,
-            omit_reported_errors(&run.message, &settings.reported_errors)
-        ));
+        let why = tenon_engine::wording::describe(&run.reason, &run.message);
+        terminal::note(omit_reported_errors(&why, &settings.reported_errors));
     }
     if exit != Exit::Success && !args.quiet {
         let place = match args.typed.server {

@@ -89,6 +89,7 @@ impl EventFormatter {
                     timestamps: false,
                     refusals_told: true,
                     omits_warnings: is_local,
+                    uses_stored_secrets: !is_local,
                 };
                 let screen = LiveTerminal { note: Arc::clone(&note), remarks };
                 Box::new(Screen::new(options, screen))

@@ -406,8 +406,8 @@ impl Session<'_> {
         let is_reported =
             self.settings.args.output == Output::Pretty && tasks != TaskCounts::default();
         if exit != Exit::Success && !is_reported && !closed {
-            let message = omit_reported_errors(&outcome.message, &self.settings.reported_errors);
-            terminal::note(&format!("{}: {message}", outcome.reason));
+            let why = tenon_engine::wording::describe(&outcome.reason, &outcome.message);
+            terminal::note(omit_reported_errors(&why, &self.settings.reported_errors));
         }
         Ok(exit)
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use tenon_engine::wording::{MissingSecret, describe};
 use tenon_tekton::Object;
 
 /// The reason that a TaskRun has in its status if its image cannot be pulled.
@@ -27,8 +28,9 @@ fn find_hint(reason: &str, message: &str) -> Option<String> {
             "to use another image or registry, write the line `{image} REPLACEMENT` to a file: --image-map FILE"
         ));
     }
-    let secret = quoted_after(message, "secret ").filter(|_| message.contains("not found"))?;
-    Some(format!("to set the values of the Secret {secret}: --secret {secret}:KEY=VARIABLE"))
+    let description = describe(reason, message);
+    let MissingSecret { name, key } = MissingSecret::find(&description)?;
+    Some(format!("to set the values of the Secret {name}: --secret {name}:{key}=VARIABLE"))
 }
 
 /// Returns the text in quotes that follows `start` in a message, or `None` if there is none.
@@ -46,8 +48,8 @@ mod tests {
         let pull =
             "the step \"s\" in TaskRun \"r\" failed to pull the image \"a/b:1\". The pod errored";
         assert!(find_hint(IMAGE_PULL_FAILED, pull).unwrap().contains("`a/b:1 REPLACEMENT`"));
-        let secret =
-            "failed to start. The pod errored with the message: \"secret \"tok\" not found.\"";
+        let secret = "the step \"s\" in TaskRun \"r\" failed to start. \
+                      The pod errored with the message: \"secret \"tok\" not found.\"";
         let hint = find_hint("CreateContainerConfigError", secret).unwrap();
         assert!(hint.ends_with("--secret tok:KEY=VARIABLE"), "{hint}");
         assert_eq!(find_hint("Failed", "\"step-s\" exited with code 1"), None);

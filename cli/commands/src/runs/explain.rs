@@ -8,6 +8,7 @@ use serde::Serialize;
 use tenon_engine::directory_cache::DirectoryCacheUse;
 use tenon_engine::event::{MatrixCell, Status};
 use tenon_engine::plan::QUOTA_REASON_PREFIX;
+use tenon_engine::wording::{MissingSecret, describe};
 use tenon_engine::{Event, Kind, SEPARATE_WORKSPACES};
 use tenon_proto::control::v1::{LogLine, LogMarksRequest, Run, TaskExplanation};
 use tenon_reporter::critical_path::{CriticalPath, PathSegment};
@@ -20,7 +21,7 @@ use tenon_tekton::graph::Graph;
 use tenon_tekton::v1::PipelineSpec;
 
 use super::critical_path::format_critical_path;
-use super::{EventQuery, RunOutput, RunSource};
+use super::{EventQuery, RunOutput, RunSource, uses_stored_secrets};
 use crate::args::RunsExplainArgs;
 use crate::exit::{Exit, Failure};
 use crate::inspect::{format_table, print_output};
@@ -41,7 +42,10 @@ pub fn execute_explain(runs: &dyn RunSource, args: &RunsExplainArgs) -> Result<E
     });
     print_output(args.output, &value, || {
         let critical_path = format_critical_path(critical_path);
-        let advice = format_claim_wait(run);
+        let mut advice = format_claim_wait(run);
+        if uses_stored_secrets(runs, run) {
+            advice += &format_secret_hints(tasks, &run.namespace);
+        }
         format!(
             "{}  {}  {}\n{explained}{critical_path}{advice}",
             run.id,
@@ -50,6 +54,14 @@ pub fn execute_explain(runs: &dyn RunSource, args: &RunsExplainArgs) -> Result<E
         )
     })?;
     Ok(Exit::Success)
+}
+
+/// Says how to store the Secrets without which tasks could not start.
+fn format_secret_hints(tasks: &[TaskState], namespace: &str) -> String {
+    let missing = tasks.iter().filter_map(|task| MissingSecret::find(task.shown_why()));
+    let hints: BTreeSet<String> =
+        missing.map(|secret| format!("hint: {}\n", secret.advice(namespace))).collect();
+    hints.into_iter().collect()
 }
 
 /// Says how long tasks have waited for the agent of a shared workspace, and how to avoid this.
@@ -98,6 +110,16 @@ pub struct TaskState {
     pub excerpt: Vec<LogLine>,
     #[serde(flatten)]
     pub caches: TaskCaches,
+    /// `explanation.why` in Tenon's words, if the events of the task explain its current state.
+    #[serde(skip)]
+    described_why: Option<String>,
+}
+
+impl TaskState {
+    /// Returns the explanation for people.
+    fn shown_why(&self) -> &str {
+        self.described_why.as_deref().unwrap_or(&self.explanation.why)
+    }
 }
 
 /// How the last attempt of a finished task has used the caches.
@@ -132,8 +154,13 @@ impl TaskCaches {
 
 impl fmt::Display for RunExplanation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if !self.why.is_empty() {
-            f.write_str(&terminal::indent_text(&self.why, 0))?;
+        let why = if self.why == describe_end(&self.run) {
+            describe(&self.run.reason, &self.run.message)
+        } else {
+            self.why.clone()
+        };
+        if !why.is_empty() {
+            f.write_str(&terminal::indent_text(&why, 0))?;
         }
         if self.needs_release {
             writeln!(f, "tenon runs release {}", self.run.argument())?;
@@ -146,7 +173,7 @@ impl fmt::Display for RunExplanation {
         let mut lines = table.lines();
         writeln!(f, "{}", lines.next().unwrap_or_default())?;
         for (line, task) in lines.zip(&self.tasks) {
-            write!(f, "{line}\n{}", terminal::indent_text(&task.explanation.why, 4))?;
+            write!(f, "{line}\n{}", terminal::indent_text(task.shown_why(), 4))?;
             for line in &task.caches.directory_lines {
                 f.write_str(&terminal::indent_text(line, 4))?;
             }
@@ -264,34 +291,12 @@ impl TaskHistory {
         }
         let said = [event.reason.as_deref(), event.message.as_deref()];
         let said = said.into_iter().flatten().collect::<Vec<_>>().join(": ");
-        let reason = event.reason.as_deref().unwrap_or_default();
-        let (state, why) = match event.kind {
-            Kind::TaskQueued if reason == tenon_engine::codes::CACHE_EQUAL_TASK => {
-                ("queued", event.message.clone().unwrap_or_default())
-            }
-            Kind::TaskQueued if reason.starts_with(QUOTA_REASON_PREFIX) => ("unplaced", said),
-            Kind::TaskQueued => ("unplaced", format!("waits for an agent: {said}")),
-            Kind::TaskRetry => ("queued", format!("failed and is retried: {said}")),
-            Kind::TaskLost => ("unplaced", format!("is assigned to another agent: {said}")),
-            Kind::TaskMessage => ("running", event.message.clone().unwrap_or_default()),
-            Kind::TaskStart => ("running", "prepares its steps".to_owned()),
-            Kind::StepEnd => ("running", "is between its steps".to_owned()),
-            Kind::StepStart => {
-                ("running", format!("runs step {}", event.step.as_deref().unwrap_or_default()))
-            }
-            Kind::TaskEnd => {
-                let cache = event.cache.as_ref().map(tenon_engine::task_cache::CacheUse::explain);
-                let pulls = slow_pulls(event).map(|pulls| format!("; {pulls}"));
-                let step = task.step_message.as_ref().filter(|message| !said.contains(*message));
-                let more = [step.map(|message| format!("; {message}")), cache, pulls]
-                    .into_iter()
-                    .flatten();
-                ("ended", said + &more.collect::<String>())
-            }
-            Kind::TaskSkip => ("skipped", said),
-            _ => return,
-        };
+        let step_message = task.step_message.as_deref();
+        let Some((state, why)) = explain_event(event, said, step_message) else { return };
         (explained.state, explained.why) = (state.to_owned(), why);
+        let reason = event.reason.as_deref().unwrap_or_default();
+        let described = describe(reason, event.message.as_deref().unwrap_or_default());
+        task.described_why = explain_event(event, described, step_message).map(|(_, why)| why);
     }
 
     /// Adds the tasks of the Pipeline that have no events yet, because they wait for other tasks or
@@ -349,10 +354,49 @@ impl TaskHistory {
     pub fn add_details(&self, tasks: Vec<TaskExplanation>) -> Vec<TaskState> {
         let complete = |explanation: TaskExplanation| {
             let known = self.by_name.get(&explanation.task_run).map(|index| &self.tasks[*index]);
-            TaskState { explanation, ..known.cloned().unwrap_or_default() }
+            let known = known.cloned().unwrap_or_default();
+            // The coordinator knows more about a task in progress than its events show.
+            let has_ended = known.status.is_some() && known.explanation.state == explanation.state;
+            let described_why = known.described_why.filter(|_| has_ended);
+            TaskState { explanation, described_why, ..known }
         };
         tasks.into_iter().map(complete).collect()
     }
+}
+
+/// Returns the state of a task after an event and its explanation, or `None` if the event changes
+/// neither. `cause` is the text for the event's reason and message.
+fn explain_event(
+    event: &Event,
+    cause: String,
+    step_message: Option<&str>,
+) -> Option<(&'static str, String)> {
+    let reason = event.reason.as_deref().unwrap_or_default();
+    Some(match event.kind {
+        Kind::TaskQueued if reason == tenon_engine::codes::CACHE_EQUAL_TASK => {
+            ("queued", event.message.clone().unwrap_or_default())
+        }
+        Kind::TaskQueued if reason.starts_with(QUOTA_REASON_PREFIX) => ("unplaced", cause),
+        Kind::TaskQueued => ("unplaced", format!("waits for an agent: {cause}")),
+        Kind::TaskRetry => ("queued", format!("failed and is retried: {cause}")),
+        Kind::TaskLost => ("unplaced", format!("is assigned to another agent: {cause}")),
+        Kind::TaskMessage => ("running", event.message.clone().unwrap_or_default()),
+        Kind::TaskStart => ("running", "prepares its steps".to_owned()),
+        Kind::StepEnd => ("running", "is between its steps".to_owned()),
+        Kind::StepStart => {
+            ("running", format!("runs step {}", event.step.as_deref().unwrap_or_default()))
+        }
+        Kind::TaskEnd => {
+            let cache = event.cache.as_ref().map(tenon_engine::task_cache::CacheUse::explain);
+            let pulls = slow_pulls(event).map(|pulls| format!("; {pulls}"));
+            let step = step_message.filter(|message| !cause.contains(*message));
+            let more =
+                [step.map(|message| format!("; {message}")), cache, pulls].into_iter().flatten();
+            ("ended", cause + &more.collect::<String>())
+        }
+        Kind::TaskSkip => ("skipped", cause),
+        _ => return None,
+    })
 }
 
 /// Returns whether the end of a step makes its task fail. `event` is the `step-end` event.
@@ -361,7 +405,7 @@ fn is_fatal(event: &Event) -> bool {
         && event.reason.as_deref() != Some("Continued")
 }
 
-/// Describes in one line why a run has ended.
+/// Returns Tekton's reason and message for the end of a run in one line.
 pub fn describe_end(run: &Run) -> String {
     let parts = [run.reason.as_str(), run.message.as_str()].into_iter().filter(|it| !it.is_empty());
     parts.collect::<Vec<_>>().join(": ")

@@ -256,6 +256,12 @@ pub fn is_in_progress(run: &Run) -> bool {
     run.ended_at.is_none() && run.status != "interrupted"
 }
 
+/// Returns whether a run gets the Secrets that a cluster stores for its namespace. Runs of this
+/// machine and runs for forks do not.
+fn uses_stored_secrets(runs: &dyn RunSource, run: &Run) -> bool {
+    runs.page_url(run).is_some() && !run.origin.as_ref().is_some_and(|origin| origin.from_fork)
+}
+
 pub fn execute_runs(
     command: &RunsCommand,
     server: Option<&str>,

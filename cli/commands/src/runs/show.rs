@@ -8,7 +8,9 @@ use tenon_reporter::pretty::{Options, escape_controls, format_size};
 
 use super::activity::format_activity;
 use super::explain::TaskHistory;
-use super::{EventQuery, EventRecipient, RunOutput, RunSource, is_in_progress};
+use super::{
+    EventQuery, EventRecipient, RunOutput, RunSource, is_in_progress, uses_stored_secrets,
+};
 use crate::args::{Output, RunsShowArgs};
 use crate::exit::{Exit, Failure};
 use crate::logs::StaticTerminal;
@@ -56,7 +58,9 @@ fn print_details(runs: &dyn RunSource, run: &Run) -> Result<(), Failure> {
     if is_in_progress(run) {
         return terminal::print(&format!("{head}{}{usage}", runs.explain(run)?));
     }
-    let options = Options { quiet: true, ..Options::new(terminal::stdout_style()) };
+    let uses_stored_secrets = uses_stored_secrets(runs, run);
+    let options =
+        Options { quiet: true, uses_stored_secrets, ..Options::new(terminal::stdout_style()) };
     let query = EventQuery { reader: EventRecipient::Summary, ..EventQuery::of(run) };
     let mut summary = Vec::new();
     runs.events(&query)?.show(&mut Screen::new(options, StaticTerminal), &mut summary)?;

@@ -73,7 +73,7 @@ fn wait_for_end(runs: &dyn RunSource, run: &Run, until: Option<Instant>) -> Resu
 fn format_result(run: &Run, end: Exit) -> String {
     let why = match end {
         Exit::Success => String::new(),
-        _ => format!("  {}: {}", run.reason, run.message),
+        _ => format!("  {}", tenon_engine::wording::describe(&run.reason, &run.message)),
     };
     let why = escape_controls(&why);
     format!(

@@ -111,7 +111,8 @@ pub fn select_step<'a>(
         Failure::new(Exit::Usage, message)
     })?;
     let Some(last) = find_last_step(status) else {
-        let why = status.conditions.first().map(|it| format!("{}: {}", it.reason, it.message));
+        let why = status.conditions.first();
+        let why = why.map(|end| tenon_engine::wording::describe(&end.reason, &end.message));
         let message =
             format!("task {task} never started a step: {}", why.unwrap_or_default().trim_end());
         return Err(Failure::new(Exit::Usage, message));

@@ -3,6 +3,7 @@
 use tenon_builtin::approval::OpenApproval;
 use tenon_checks::Verdict;
 use tenon_engine::RunId;
+use tenon_engine::wording::{self, MissingSecret};
 use tenon_excerpt::FailureCause;
 use tenon_fault::Result;
 use tenon_forge::CommitState;
@@ -17,7 +18,8 @@ use crate::GitService;
 /// The longest time to wait until the last events of an ended run can be read.
 const EVENTS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Returns the status of a run. `secret_help` is shown if the run lacks a Secret.
+/// Returns the status of a run. If the run lacks a Secret, a non-empty `secret_help` replaces the
+/// command that stores one.
 pub(super) async fn read_verdict(
     handle: GitService,
     id: RunId,
@@ -32,18 +34,18 @@ pub(super) async fn read_verdict(
         let mut visible = handle.state()?.events().visible();
         let _ = timeout(EVENTS_TIMEOUT, visible.wait_for(|newest| *newest >= last)).await;
     }
-    blocking(move || describe_run(&handle, id, to_api_run(&record), &secret_help)).await
+    blocking(move || describe_run(&handle, id, &to_api_run(&record), &secret_help)).await
 }
 
 /// Blocks the thread.
-fn describe_run(handle: &GitService, id: RunId, run: Run, secret_help: &str) -> Result<Verdict> {
+fn describe_run(handle: &GitService, id: RunId, run: &Run, secret_help: &str) -> Result<Verdict> {
     if let Some(text) = describe_wait_for_person(handle, id)? {
         // The state stays "running", because GitLab does not let a status return to "pending".
         return Ok(
             Verdict::new(CommitState::Running, &text).with_page(format!("/waiting?run={id}"))
         );
     }
-    let name = RunName::of(&run).map_or("the run".to_owned(), |name| name.to_string());
+    let name = RunName::of(run).map_or("the run".to_owned(), |name| name.to_string());
     let (state, text) = match &*run.status {
         "pending" | "running" => (CommitState::Running, format!("{name} is in progress")),
         "succeeded" => (CommitState::Succeeded, format!("{name} was successful")),
@@ -51,11 +53,18 @@ fn describe_run(handle: &GitService, id: RunId, run: Run, secret_help: &str) -> 
         _ => {
             // If the log is unreadable, the message of the run is shown.
             let cause = find_failure_cause(handle.state()?.events(), id).ok().flatten();
-            let message = cause.as_ref().map_or(run.message, describe);
-            // Only the kubelet's wording in the message shows that a Secret was missing.
-            let lacks_secret = message.contains("secret ") && message.contains(" not found");
-            let help = if lacks_secret { secret_help } else { "" };
-            (CommitState::Failed, format!("{help}\n\n{message}"))
+            let cause = cause.unwrap_or_else(|| FailureCause {
+                title: wording::describe("", &run.message),
+                excerpt: Vec::new(),
+            });
+            // A title with an excerpt quotes the output of a step.
+            let missing = MissingSecret::find(&cause.title).filter(|_| cause.excerpt.is_empty());
+            let help = match missing {
+                Some(secret) if secret_help.is_empty() => secret.advice(&run.namespace),
+                Some(_) => secret_help.to_owned(),
+                None => String::new(),
+            };
+            (CommitState::Failed, format!("{help}\n\n{}", describe(&cause)))
         }
     };
     Ok(Verdict::new(state, text.trim_start()).with_page(format!("/runs/{id}")))
