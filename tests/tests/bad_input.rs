@@ -173,7 +173,7 @@ fn what_the_summary_says_of_a_run_is_not_said_again() {
     let yaml = "apiVersion: tekton.dev/v1\nkind: PipelineRun\nmetadata: {name: p}\nspec:\n  pipelineSpec:\n    tasks: [{name: t, taskSpec: {params: [{name: l, type: array, default: [x]}], steps: [{image: busybox, args: [\"$(params.l[4])\"], script: echo}]}}]\n";
     let said = tenon.run(yaml, &[]).expect(4);
     let told = said.stdout + &said.stderr;
-    assert_eq!(told.matches("Tasks Completed").count(), 1, "{told}");
+    assert_eq!(told.matches("1 task failed").count(), 1, "{told}");
 }
 
 #[test]
@@ -463,7 +463,7 @@ fn an_event_without_a_branch_runs_or_says_what_is_missing() {
     }
     assert_eq!(run(&tenon, &["push", "--branch", "main"]).expect(0).log(), ["tested"]);
     let said = run(&tenon, &["push", "--branch", "other"]).expect(0);
-    assert!(said.stderr.contains("it waits for the branch main"), "{}", said.stderr);
+    assert!(said.stderr.contains("it only runs for the branch main"), "{}", said.stderr);
 
     // The environment of a CI system names the branch.
     let in_ci = tenon.with_env("CI_COMMIT_BRANCH", "main");

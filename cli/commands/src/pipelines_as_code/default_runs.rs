@@ -81,7 +81,7 @@ fn note_omitted_run(run: &Document) {
     let name = run_name(run);
     let condition = waits_for(annotations(run)).unwrap_or_else(|| "a tag".to_owned());
     terminal::note(&format!(
-        "{name} does not start, because it waits for {condition}; start it with --run {name}"
+        "{name} does not start, because it only runs for {condition}; start it with --run {name}"
     ));
 }
 

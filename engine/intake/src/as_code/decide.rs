@@ -80,7 +80,7 @@ fn decide(
     let branches = match_target_branch(annotations, event)?;
     if branches == Some(false) {
         let expected = parse_list(annotations, "on-target-branch")?.unwrap_or_default();
-        return not_started(format!("it waits for the branch {}", expected.join(", ")));
+        return not_started(format!("it only runs for the branch {}", expected.join(", ")));
     }
     if filters_paths && !wants_any_change(annotations, event)? {
         return not_started("none of the files that it waits for has changed".to_owned());
