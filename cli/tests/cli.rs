@@ -422,6 +422,27 @@ fn the_help_lists_every_command_in_exactly_one_group() {
 }
 
 #[test]
+fn the_summary_of_run_fits_on_a_screen_and_the_full_help_has_all_its_options() {
+    let dir = dir_with(&[]);
+    let summary = tenon(dir.path(), &["run", "-h"], &[]).stdout;
+    assert!(summary.lines().count() <= 40, "{summary}");
+    assert!(summary.lines().all(|line| line.chars().count() <= 80), "{summary}");
+    let full = tenon(dir.path(), &["run", "--help"], &[]).stdout;
+    assert!(full.contains("--allow-privileged"), "{full}");
+    for option in summary.split_whitespace().filter(|word| word.starts_with("--")) {
+        assert!(full.contains(option.trim_end_matches('`')), "{option}");
+    }
+}
+
+#[test]
+fn pr_is_short_for_pull_request() {
+    let dir = dir_with(&[]);
+    assert_eq!(tenon(dir.path(), &["runs", "list", "--pr", "7"], &[]).code, 0);
+    let refused = tenon(dir.path(), &["run", "--pr", "7"], &[]).stderr;
+    assert!(refused.contains("--event pull_request") && !refused.contains("--proxy"), "{refused}");
+}
+
+#[test]
 fn every_command_has_help_with_an_example() {
     let dir = dir_with(&[]);
     for command in [

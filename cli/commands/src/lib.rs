@@ -121,8 +121,11 @@ fn execute(coordinators: &CoordinatorCommands) -> Result<Exit, Failure> {
     let files = config::read_config_files()?;
     let mut all_commands = args::group_commands(Cli::command());
     config::require_trust(&all_commands, &files)?;
-    let command =
-        config::configure_subcommand(&mut all_commands, &first.unwrap_or_default(), &files)?;
+    let first = first.unwrap_or_default();
+    let mut command = config::configure_subcommand(&mut all_commands, &first, &files)?;
+    if first == "run" && arguments.all(|argument| argument != "--help") {
+        command = command.mut_subcommand("run", args::summarize_run_help);
+    }
     let unread = input::feature_flags::without_reading_files(command.clone()).try_get_matches();
     if let Ok(matches) = &unread {
         config::check_linked_paths(&all_commands, matches, &files)?;

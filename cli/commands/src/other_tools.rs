@@ -43,6 +43,7 @@ pub fn flag(word: &str) -> Option<&'static str> {
             "--secret NAME=@FILE creates a Secret from a file, and --secret NAME=VARIABLE from an environment variable"
         }
         "--dry-run" | "--dryrun" | "-n" => "`tenon validate` checks files without running them",
+        "--pr" | "--pull-request" => "--event pull_request runs what a pull request would start",
         "--list" | "-l" => "`tenon list` shows what the files define",
         "--job" | "-j" => "--task NAME runs one task",
         "--showlog" | "--logs" => "omit it: the output of the steps is always shown",

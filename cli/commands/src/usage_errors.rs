@@ -29,8 +29,10 @@ pub fn handle_parse_error(command: Command, mut error: clap::Error) -> Result<Ex
     }
     let Some(hint) = suggest(&error) else { return Err(parse_failure(&error)) };
     // The hint is certain, while clap only guesses by similarity.
-    for guess in [ContextKind::SuggestedSubcommand, ContextKind::SuggestedArg] {
-        error.remove(guess);
+    error.remove(ContextKind::SuggestedSubcommand);
+    if error.remove(ContextKind::SuggestedArg).is_some() {
+        // The usage contains the guessed option too.
+        error.remove(ContextKind::Usage);
     }
     Err(parse_failure(&error).hint(hint))
 }

@@ -40,6 +40,7 @@ mod resolver;
 mod retention;
 mod reviews;
 mod run;
+mod run_summary;
 mod runs;
 mod schedules;
 mod secret;
@@ -100,6 +101,7 @@ pub use reviews::{
     PullRequestArgs, ReposApproveArgs, ReposContributorsArgs, ReposWithdrawArgs, WaitingArgs,
 };
 pub use run::{BackendChoice, CommandLineOptions, RunArgs};
+pub use run_summary::summarize_run_help;
 pub use runs::{
     CancelChoice, RunsArgs, RunsCancelArgs, RunsCommand, RunsDecideArgs, RunsExplainArgs,
     RunsFilesArgs, RunsListArgs, RunsPruneArgs, RunsRemoveArgs, RunsRerunArgs, RunsShowArgs,

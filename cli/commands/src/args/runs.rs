@@ -110,7 +110,7 @@ pub struct RunsListArgs {
     pub branch: Option<String>,
 
     /// List only runs of the pull request with this number
-    #[arg(long, value_name = "NUMBER")]
+    #[arg(long, alias = "pr", value_name = "NUMBER")]
     pub pull_request: Option<u64>,
 
     /// List only runs of the commit whose ID begins with these characters

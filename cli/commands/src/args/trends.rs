@@ -12,7 +12,7 @@ use super::Output;
     tenon trends build\n  \
     tenon trends build --repository shop --branch release --weeks 26")]
 pub struct TrendsArgs {
-    /// Name of the pipeline; can be omitted if the other options match only one pipeline
+    /// Name of the pipeline, e.g. ci or shop/ci; can be omitted if the other options match only one pipeline
     pub pipeline: Option<String>,
 
     /// The options that distinguish pipelines with the same name.
@@ -20,7 +20,7 @@ pub struct TrendsArgs {
     pub scope: PipelineScopeArgs,
 
     /// Use the runs of this pull request instead of the runs of a branch
-    #[arg(long, value_name = "NUMBER")]
+    #[arg(long, alias = "pr", value_name = "NUMBER")]
     pub pull_request: Option<u64>,
 
     /// Number of calendar weeks to show, including the current week; at most 53
