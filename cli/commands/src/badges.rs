@@ -20,7 +20,7 @@ pub fn badges(command: &BadgesCommand, server: Option<&str>) -> Result<Exit, Fai
 async fn execute(client: &Client, command: &BadgesCommand) -> Result<Exit, Failure> {
     match command {
         BadgesCommand::Add(args) => {
-            let pipeline = Some(pipeline_selector(&args.pipeline, &args.scope));
+            let pipeline = Some(pipeline_selector(client, &args.pipeline, &args.scope).await);
             let badge = client.add_badge(AddBadgeRequest { pipeline }).await?;
             print_output(args.output, &badge, || format!("{}\n", badge.markdown))?;
             terminal::remark(&format!(

@@ -10,7 +10,7 @@ use tenon_reporter::pretty::escape_controls;
 use crate::args::{MissedChoice, OverlapChoice, SchedulesAddArgs, SchedulesCommand};
 use crate::exit::{Exit, Failure};
 use crate::inspect::{format_table, print_output};
-use crate::remote::{needs_cluster, with_cluster};
+use crate::remote::{NameKind, Purpose, needs_cluster, resolve_name, with_cluster};
 use crate::repos::start::{parse_params, print_started_run, to_branch_ref, with_server_timeout};
 use crate::{input, pipelines_as_code, terminal};
 
@@ -21,42 +21,45 @@ pub fn schedules(command: &SchedulesCommand, server: Option<&str>) -> Result<Exi
 }
 
 async fn execute(client: &Client, command: &SchedulesCommand) -> Result<Exit, Failure> {
-    let own = |namespace: &Option<String>| namespace.clone().unwrap_or_default();
+    let resolve = async |name: &str, namespace: &Option<String>, purpose| {
+        resolve_name(client, NameKind::Schedule, name, namespace.as_deref(), purpose).await
+    };
     match command {
         SchedulesCommand::Add(args) => add_schedule(client, args).await?,
         SchedulesCommand::List(args) => {
-            let request = ListSchedulesRequest { namespace: own(&args.namespace) };
+            let request =
+                ListSchedulesRequest { namespace: args.namespace.clone().unwrap_or_default() };
             let all = client.list_schedules(request).await?.schedules;
             print_output(args.output, &all, || format_schedules(&all))?;
         }
         SchedulesCommand::Show(args) => {
-            let (namespace, name) = (own(&args.namespace), args.name.clone());
+            let (namespace, name) = resolve(&args.name, &args.namespace, Purpose::Use).await?;
             let schedule = client.get_schedule(GetScheduleRequest { namespace, name }).await?;
             print_output(args.output, &schedule, || format_schedule(&schedule))?;
         }
         SchedulesCommand::Start(args) => {
-            let request =
-                StartScheduleRequest { namespace: own(&args.namespace), name: args.name.clone() };
+            let (namespace, name) = resolve(&args.name, &args.namespace, Purpose::Use).await?;
+            let request = StartScheduleRequest { namespace, name };
             print_started_run(
                 &with_server_timeout(client).start_schedule(request).await?,
                 args.output,
             )?;
         }
         SchedulesCommand::Pause(args) => {
-            let (namespace, name) = (own(&args.namespace), args.name.clone());
+            let (namespace, name) = resolve(&args.name, &args.namespace, Purpose::Use).await?;
             let request = PauseScheduleRequest { namespace, name, resume: false };
             client.pause_schedule(request).await?;
             terminal::remark(&format!("schedule {} is paused until it is resumed", args.name));
         }
         SchedulesCommand::Resume(args) => {
-            let (namespace, name) = (own(&args.namespace), args.name.clone());
+            let (namespace, name) = resolve(&args.name, &args.namespace, Purpose::Use).await?;
             let request = PauseScheduleRequest { namespace, name, resume: true };
             let schedule = client.pause_schedule(request).await?;
             let next = schedule.next_at.unwrap_or_default();
             terminal::remark(&format!("schedule {} starts its next run at {next}", args.name));
         }
         SchedulesCommand::Remove(args) => {
-            let (namespace, name) = (own(&args.namespace), args.name.clone());
+            let (namespace, name) = resolve(&args.name, &args.namespace, Purpose::Remove).await?;
             client.remove_schedule(RemoveScheduleRequest { namespace, name }).await?;
             terminal::remark(&format!("schedule {} is removed", args.name));
         }

@@ -8,6 +8,7 @@ use tenon_reporter::pretty::escape_controls;
 use crate::args::{TestFilterArgs, TestsCommand};
 use crate::exit::{Exit, Failure};
 use crate::inspect::{format_table, print_output};
+use crate::remote::PipelineName;
 use crate::runs::RunSource;
 
 /// The number of main-branch runs after which the search for representative ones ends.
@@ -41,10 +42,10 @@ pub fn tests(runs: &dyn RunSource, command: &TestsCommand) -> Result<Exit, Failu
 }
 
 fn find_tests(runs: &dyn RunSource, among: &TestFilterArgs) -> Result<Vec<TestView>, Failure> {
-    let namespace = among.namespace.clone().unwrap_or_default();
+    let name = PipelineName::parse(among.pipeline.as_deref().unwrap_or_default());
     let wanted = ListRunsRequest {
-        namespace,
-        repository: among.repository.clone().unwrap_or_default(),
+        namespace: name.namespace_or(among.namespace.as_deref()),
+        repository: name.repository_or(among.repository.as_deref()),
         branch: among.branch.clone().unwrap_or_default(),
         ..ListRunsRequest::default()
     };
@@ -54,7 +55,7 @@ fn find_tests(runs: &dyn RunSource, among: &TestFilterArgs) -> Result<Vec<TestVi
     let matches = |filter: &Option<String>, value| filter.as_ref().is_none_or(|it| *it == value);
     tests.retain(|test| {
         let key = test.pipeline_key();
-        matches(&among.pipeline, key.name)
+        (among.pipeline.is_none() || name.pipeline == key.name)
             && matches(&among.repository, key.repository)
             && matches(&among.branch, key.branch)
     });

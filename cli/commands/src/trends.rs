@@ -1,5 +1,6 @@
 //! The command `tenon trends`: prints the weekly statistics of a pipeline and of its tasks.
 
+use tenon_client::Client;
 use tenon_proto::control::v1::{
     GetTrendsRequest, PipelineSelector, PipelineTrends, TaskTrend, WeekStatistics,
 };
@@ -9,29 +10,39 @@ use tenon_reporter::pretty::{duration, escape_controls};
 use crate::args::{PipelineScopeArgs, TrendsArgs};
 use crate::exit::{Exit, Failure};
 use crate::inspect::{format_table, print_output};
-use crate::remote::{needs_cluster, with_cluster};
+use crate::remote::{PipelineName, needs_cluster, with_cluster};
 
 /// Executes `tenon trends`.
 pub fn trends(args: &TrendsArgs, server: Option<&str>) -> Result<Exit, Failure> {
     let server = server.ok_or_else(|| needs_cluster("trends"))?;
-    let pipeline = PipelineSelector {
-        pull_request: args.pull_request,
-        ..pipeline_selector(args.pipeline.as_deref().unwrap_or_default(), &args.scope)
-    };
-    let request =
-        GetTrendsRequest { pipeline: Some(pipeline), weeks: Some(args.weeks), run: String::new() };
-    let trends =
-        with_cluster(server, async |remote| Ok(remote.client.get_trends(request).await?))?;
+    let trends = with_cluster(server, async |remote| {
+        let name = args.pipeline.as_deref().unwrap_or_default();
+        let pipeline = PipelineSelector {
+            pull_request: args.pull_request,
+            ..pipeline_selector(&remote.client, name, &args.scope).await
+        };
+        let request = GetTrendsRequest {
+            pipeline: Some(pipeline),
+            weeks: Some(args.weeks),
+            run: String::new(),
+        };
+        Ok(remote.client.get_trends(request).await?)
+    })?;
     print_output(args.output, &trends, || format_trends(&trends))?;
     Ok(Exit::Success)
 }
 
 /// Converts the name and the options from the command line to the selector of the API.
-pub fn pipeline_selector(name: &str, scope: &PipelineScopeArgs) -> PipelineSelector {
+pub async fn pipeline_selector(
+    client: &Client,
+    text: &str,
+    scope: &PipelineScopeArgs,
+) -> PipelineSelector {
+    let name = PipelineName::resolve(client, text).await;
     PipelineSelector {
-        namespace: scope.namespace.clone().unwrap_or_default(),
-        name: name.to_owned(),
-        repository: scope.repository.clone(),
+        namespace: name.namespace_or(scope.namespace.as_deref()),
+        name: name.pipeline.to_owned(),
+        repository: scope.repository.clone().or_else(|| name.repository.map(str::to_owned)),
         branch: scope.branch.clone(),
         pull_request: None,
     }

@@ -78,7 +78,7 @@ pub struct ClaimsShowArgs {
     /// Name of the claim
     pub name: String,
 
-    /// Namespace of the claim [default: "default", or the only namespace that the token permits]
+    /// Namespace of the claim [default: the namespace that has a claim with this name]
     #[arg(short, long, value_name = "NAME")]
     pub namespace: Option<String>,
 

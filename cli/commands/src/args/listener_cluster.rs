@@ -26,7 +26,7 @@ pub struct ListenersDeliveriesArgs {
     /// Name of the listener
     pub name: String,
 
-    /// Namespace of the listener [default: "default", or the only namespace that the token permits]
+    /// Namespace of the listener [default: the namespace that has a listener with this name]
     #[arg(short, long, value_name = "NAME")]
     pub namespace: Option<String>,
 
@@ -47,7 +47,7 @@ pub struct ListenerPermissionsArgs {
     /// Name of the listener
     pub name: String,
 
-    /// Namespace of the listener [default: "default", or the only namespace that the token permits]
+    /// Namespace of the listener [default: the namespace that has a listener with this name]
     #[arg(short, long, value_name = "NAME")]
     pub namespace: Option<String>,
 

@@ -146,7 +146,7 @@ pub struct SchedulesShowArgs {
     /// Name of the schedule
     pub name: String,
 
-    /// Namespace of the schedule [default: "default", or the only namespace that the token permits]
+    /// Namespace of the schedule [default: the namespace that has a schedule with this name]
     #[arg(short, long, value_name = "NAME")]
     pub namespace: Option<String>,
 
@@ -162,7 +162,7 @@ pub struct SchedulesStartArgs {
     /// Name of the schedule
     pub name: String,
 
-    /// Namespace of the schedule [default: "default", or the only namespace that the token permits]
+    /// Namespace of the schedule [default: the namespace that has a schedule with this name]
     #[arg(short, long, value_name = "NAME")]
     pub namespace: Option<String>,
 
@@ -178,7 +178,7 @@ pub struct SchedulesPauseArgs {
     /// Name of the schedule
     pub name: String,
 
-    /// Namespace of the schedule [default: "default", or the only namespace that the token permits]
+    /// Namespace of the schedule [default: the namespace that has a schedule with this name]
     #[arg(short, long, value_name = "NAME")]
     pub namespace: Option<String>,
 }
@@ -190,7 +190,7 @@ pub struct SchedulesResumeArgs {
     /// Name of the schedule
     pub name: String,
 
-    /// Namespace of the schedule [default: "default", or the only namespace that the token permits]
+    /// Namespace of the schedule [default: the namespace that has a schedule with this name]
     #[arg(short, long, value_name = "NAME")]
     pub namespace: Option<String>,
 }

@@ -5,13 +5,14 @@ mod cluster;
 mod local;
 mod output;
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use serde_json::json;
 use tenon_blobs::{ChunkStore, Options, RestoreResult, SnapshotId};
 use tenon_confined::ConfinedDir;
 use tenon_engine::artifacts::sanitize_name;
-use tenon_proto::control::v1::{Artifact, ListArtifactsRequest, NamespaceArtifacts};
+use tenon_proto::control::v1::{Artifact, ListArtifactsRequest, NamespaceArtifacts, Run};
 use tenon_reporter::pretty::format_size;
 
 use crate::args::{
@@ -100,11 +101,31 @@ fn list(
     let mut artifacts = source.list(request, args.limit.saturating_add(1))?;
     let has_more = artifacts.len() > args.limit;
     artifacts.truncate(args.limit);
-    print_output(args.output, &artifacts, || output::format_list(&artifacts, args.run.is_none()))?;
+    print_output(args.output, &artifacts, || {
+        let names =
+            if args.run.is_none() { find_run_names(runs, &artifacts) } else { BTreeMap::new() };
+        output::format_list(&artifacts, &names)
+    })?;
     if has_more {
         terminal::note("there are more artifacts; use --limit to list them");
     }
     Ok(())
+}
+
+/// Returns the names that other commands show for the runs of the artifacts, by run ID. A run that
+/// cannot be read keeps the name of its object.
+fn find_run_names<'a>(
+    runs: &dyn RunSource,
+    artifacts: &'a [Artifact],
+) -> BTreeMap<&'a str, String> {
+    let mut names = BTreeMap::new();
+    for artifact in artifacts {
+        names.entry(artifact.run.as_str()).or_insert_with(|| {
+            let run = runs.get(&Run { id: artifact.run.clone(), ..Run::default() });
+            run.map_or_else(|_| artifact.run_name.clone(), |run| run.shown_name().to_owned())
+        });
+    }
+    names
 }
 
 /// Returns the artifacts of a run that have one of the given names, or all of its artifacts if there

@@ -1,5 +1,7 @@
 //! Formats artifacts, their storage and their limits for the terminal.
 
+use std::collections::BTreeMap;
+
 use tenon_proto::control::v1::{Artifact, ArtifactStorage, LineCoverage, NamespaceArtifacts};
 use tenon_reporter::pretty::format_size;
 
@@ -9,7 +11,8 @@ use crate::inspect::format_table;
 const DATE_LENGTH: usize = "2000-01-01".len();
 
 /// Formats a table of artifacts, followed by the reasons why some of them were not saved.
-pub fn format_list(artifacts: &[Artifact], shows_run: bool) -> String {
+/// `run_names` has the name for each run ID. Without names, the table omits their column.
+pub fn format_list(artifacts: &[Artifact], run_names: &BTreeMap<&str, String>) -> String {
     if artifacts.is_empty() {
         return "no artifacts\n".to_owned();
     }
@@ -20,7 +23,7 @@ pub fn format_list(artifacts: &[Artifact], shows_run: bool) -> String {
             format_artifact_size(artifact),
             artifact.coverage.map(format_coverage).unwrap_or_default(),
             artifact.expires_at.chars().take(DATE_LENGTH).collect(),
-            if shows_run { artifact.run_name.clone() } else { String::new() },
+            run_names.get(artifact.run.as_str()).cloned().unwrap_or_default(),
             artifact.task.clone(),
         ]
     };

@@ -17,7 +17,7 @@ use tenon_tekton::duration::GoDuration;
 use crate::args::{ClaimsCommand, ClaimsRemoveArgs, SnapshotsChoice};
 use crate::exit::{Exit, Failure};
 use crate::inspect::{format_table, print_output};
-use crate::remote::{self, Remote};
+use crate::remote::{self, NameKind, Purpose, Remote, resolve_name, warn_about_unused_namespace};
 use crate::terminal;
 
 pub use local::{claim_directories, create_if_missing};
@@ -92,6 +92,10 @@ async fn execute(remote: &Remote, command: &ClaimsCommand) -> Result<Exit, Failu
             let done =
                 || format!("claim {} is ready in namespace {}\n", claim.name, claim.namespace);
             print_output(args.output, &claim, done)?;
+            if args.namespace.is_none() {
+                let command = format!("tenon claims create {}", claim.name);
+                warn_about_unused_namespace(client, &claim.namespace, "claim", &command).await;
+            }
         }
         ClaimsCommand::List(args) => {
             let namespace = args.namespace.clone().unwrap_or_default();
@@ -99,8 +103,10 @@ async fn execute(remote: &Remote, command: &ClaimsCommand) -> Result<Exit, Failu
             print_output(args.output, &claims, || format_claims(&claims))?;
         }
         ClaimsCommand::Show(args) => {
-            let namespace = args.namespace.clone().unwrap_or_default();
-            let request = GetClaimRequest { namespace, name: args.name.clone() };
+            let namespace = args.namespace.as_deref();
+            let (namespace, name) =
+                resolve_name(client, NameKind::Claim, &args.name, namespace, Purpose::Use).await?;
+            let request = GetClaimRequest { namespace, name };
             let claim = client.get_claim(request).await?;
             print_output(args.output, &claim, || format_claim(&claim))?;
         }
@@ -110,10 +116,16 @@ async fn execute(remote: &Remote, command: &ClaimsCommand) -> Result<Exit, Failu
 }
 
 async fn remove_claims(remote: &Remote, args: &ClaimsRemoveArgs) -> Result<(), Failure> {
-    let namespace = args.namespace.clone().unwrap_or_default();
+    let namespace = args.namespace.as_deref();
     let claims = match (&args.name, &args.unused_for) {
-        (Some(name), _) => vec![Claim { namespace, name: name.clone(), ..Claim::default() }],
+        (Some(name), _) => {
+            let (namespace, name) =
+                resolve_name(&remote.client, NameKind::Claim, name, namespace, Purpose::Remove)
+                    .await?;
+            vec![Claim { namespace, name, ..Claim::default() }]
+        }
         (None, since) => {
+            let namespace = namespace.unwrap_or_default().to_owned();
             let before = time_before(since.as_deref().unwrap_or_default())?;
             let mut claims =
                 remote.client.list_claims(ListClaimsRequest { namespace }).await?.claims;

@@ -9,6 +9,7 @@ use tenon_proto::control::v1::{
 use crate::args::{ListenerPermissionsArgs, ListenersDeliveriesArgs, ListenersListArgs};
 use crate::exit::Failure;
 use crate::inspect::print_output;
+use crate::remote::{NameKind, Purpose, resolve_name};
 use crate::repos::format_deliveries;
 use crate::terminal::{self, wrap_after};
 
@@ -28,7 +29,14 @@ pub async fn show_deliveries(
     client: &Client,
     args: &ListenersDeliveriesArgs,
 ) -> Result<(), Failure> {
-    let (namespace, name) = (args.namespace.clone().unwrap_or_default(), args.name.clone());
+    let (namespace, name) = resolve_name(
+        client,
+        NameKind::Listener,
+        &args.name,
+        args.namespace.as_deref(),
+        Purpose::Use,
+    )
+    .await?;
     if let Some(id) = args.again.clone() {
         let request = RepeatListenerDeliveryRequest { namespace, name, id };
         let delivery = client.repeat_listener_delivery(request).await?;
@@ -55,11 +63,19 @@ pub async fn set_permissions(
     is_granted: bool,
 ) -> Result<(), Failure> {
     let select = |is_selected: bool| if is_selected { args.tasks_from.clone() } else { Vec::new() };
+    let (namespace, name) = resolve_name(
+        client,
+        NameKind::Listener,
+        &args.name,
+        args.namespace.as_deref(),
+        Purpose::Use,
+    )
+    .await?;
     let request = SetListenerPermissionsRequest {
         add_task_namespaces: select(is_granted),
         remove_task_namespaces: select(!is_granted),
-        namespace: args.namespace.clone().unwrap_or_default(),
-        name: args.name.clone(),
+        namespace,
+        name,
         anonymous: args.anonymous.then_some(is_granted),
         forks: args.forks.then_some(is_granted),
         other_namespaces: args.other_namespaces.then_some(is_granted),

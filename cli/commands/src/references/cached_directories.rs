@@ -14,7 +14,7 @@ use tenon_reporter::pretty::format_size;
 use crate::args::{CacheLimitsArgs, CacheSelectionArgs};
 use crate::exit::{Exit, Failure, state_directory_failure};
 use crate::inspect::format_table;
-use crate::remote::{runtime, with_cluster};
+use crate::remote::{PipelineName, runtime, with_cluster};
 use crate::reviews::format_time_ago;
 use crate::runs::Project;
 use crate::terminal;
@@ -57,7 +57,7 @@ impl CachedDirectories<'_> {
         };
         let CacheFilter { repository, branch, pipeline, path, .. } = filter;
         let request = ClearCachedDirectoriesRequest {
-            namespace: args.namespace.clone().unwrap_or_default(),
+            namespace: to_request(args).namespace,
             repository,
             branch,
             pipeline,
@@ -134,11 +134,12 @@ impl CachedDirectories<'_> {
 }
 
 fn to_request(args: &CacheSelectionArgs) -> ListCachedDirectoriesRequest {
+    let name = PipelineName::parse(args.pipeline.as_deref().unwrap_or_default());
     ListCachedDirectoriesRequest {
-        namespace: args.namespace.clone().unwrap_or_default(),
-        repository: args.repo.clone().unwrap_or_default(),
+        namespace: name.namespace_or(args.namespace.as_deref()),
+        repository: name.repository_or(args.repo.as_deref()),
         branch: args.branch.clone().unwrap_or_default(),
-        pipeline: args.pipeline.clone().unwrap_or_default(),
+        pipeline: name.pipeline.to_owned(),
         path: args.path.clone().unwrap_or_default(),
     }
 }

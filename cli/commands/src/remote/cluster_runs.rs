@@ -25,9 +25,10 @@ use super::event_stream::EventStream;
 use super::find_run::find_run;
 use super::transfer::{TransferError, transfer};
 use super::{CONNECT_TIMEOUT, Remote, event_position, upload};
-use crate::args::RunsRerunArgs;
+use crate::args::{Output, RunsRerunArgs};
 use crate::exit::{Exit, Failure};
 use crate::inspect::print_output;
+use crate::repos::start::print_follow_hint;
 use crate::runs::approval::ApprovalDecision;
 use crate::runs::cancel::CancelRequest;
 use crate::runs::rerun::parse_changes;
@@ -99,7 +100,7 @@ impl ClusterRuns {
                 };
                 terminal::note(&format!(
                     "workspace {name} contains the files of run {}, {files}; -w {name}=DIR uploads a directory instead",
-                    run.id
+                    run.name_or_id()
                 ));
             }
         }
@@ -319,6 +320,10 @@ impl RunSource for ClusterRuns {
         };
         let run = self.ask(self.remote.client.rerun_run(request))?.run.unwrap_or_default();
         print_output(args.output, &RunOutput::new(&run), || format!("{}\n", run.id))?;
+        // Scripts read the ID from stdout.
+        if args.output == Output::Pretty && !args.quiet {
+            print_follow_hint(&run);
+        }
         Ok(Exit::Success)
     }
 

@@ -7,6 +7,7 @@ use tenon_client::Client;
 use tenon_proto::control::v1::{GetRunRequest, ListRunsRequest, Run};
 use tenon_proto::run_name::RunName;
 
+use super::names::{PipelineName, choose_only};
 use crate::codes;
 use crate::exit::{Exit, Failure};
 
@@ -33,11 +34,10 @@ pub async fn find_run(client: &Client, text: &str) -> Result<Run, Failure> {
     if text.contains(['/', '#']) {
         return Err(incomplete_name_failure(client, text).await);
     }
-    let is_id = text.bytes().all(|byte| byte.is_ascii_alphanumeric());
-    if is_id && text.len() == ID_LENGTH {
+    if is_run_id(text) {
         return Ok(client.get_run(GetRunRequest { id: text.to_uppercase() }).await?);
     }
-    if is_id && text.len() < ID_LENGTH {
+    if text.len() < ID_LENGTH && text.bytes().all(|byte| byte.is_ascii_alphanumeric()) {
         let id_prefix = text.to_uppercase();
         let request = ListRunsRequest { id_prefix, page_size: 2, ..Default::default() };
         let mut runs = list_runs(client, request).await?.into_iter();
@@ -59,10 +59,17 @@ pub async fn find_run(client: &Client, text: &str) -> Result<Run, Failure> {
     })
 }
 
+/// Returns whether a text has the form of a complete run ID.
+pub fn is_run_id(text: &str) -> bool {
+    text.len() == ID_LENGTH && text.bytes().all(|byte| byte.is_ascii_alphanumeric())
+}
+
 /// Returns the only run with a name such as `shop/ci #4` in the namespaces that the user can access.
 async fn find_numbered(client: &Client, name: &RunName) -> Result<Run, Failure> {
-    let namespace = name.namespace.clone().unwrap_or_default();
-    let of_pipeline = pipeline_request(&namespace, &name.repository, &name.pipeline);
+    let RunName { namespace, repository, pipeline, .. } = name;
+    let of_pipeline =
+        PipelineName { namespace: namespace.as_deref(), repository: Some(repository), pipeline }
+            .to_request();
     let mut request = ListRunsRequest {
         search: name.argument(),
         page_size: MAX_PAGE_SIZE,
@@ -78,17 +85,13 @@ async fn find_numbered(client: &Client, name: &RunName) -> Result<Run, Failure> 
         }
         request.page_token = page.next_page_token;
     }
-    if found.len() > 1 {
-        let describe = |run: &Run| {
-            let full = RunName { namespace: Some(run.namespace.clone()), ..name.clone() };
-            format!("{} ({})", full.argument(), run.id)
-        };
-        let choices: Vec<String> = found.iter().map(describe).collect();
-        return Err(Failure::new(Exit::Usage, format!("several runs have the name {name}"))
-            .code(codes::INVALID_AMBIGUOUS_RUN)
-            .hint(format!("add the namespace, or use the ID: {}", choices.join(", "))));
-    }
-    if let Some(run) = found.pop() {
+    let describe = |run: &Run| {
+        let full = RunName { namespace: Some(run.namespace.clone()), ..name.clone() };
+        format!("{} ({})", full.argument(), run.id)
+    };
+    if let Some(run) =
+        choose_only("runs", codes::INVALID_AMBIGUOUS_RUN, &name.to_string(), found, describe)?
+    {
         return Ok(run);
     }
     let hint = match find_newest_name(client, of_pipeline).await {
@@ -101,15 +104,9 @@ async fn find_numbered(client: &Client, name: &RunName) -> Result<Run, Failure> 
 
 /// Creates the failure for a text that is only a part of a name such as `shop/ci #4`.
 async fn incomplete_name_failure(client: &Client, text: &str) -> Failure {
-    let request = match text.splitn(4, '/').collect::<Vec<_>>()[..] {
-        [repository, pipeline] => Some(pipeline_request("", repository, pipeline)),
-        [namespace, repository, pipeline] => {
-            Some(pipeline_request(namespace, repository, pipeline))
-        }
-        _ => None,
-    };
-    let newest = match request {
-        Some(request) => find_newest_name(client, request).await,
+    let name = PipelineName::parse(text);
+    let newest = match name.repository {
+        Some(_) => find_newest_name(client, name.to_request()).await,
         None => None,
     };
     let example = match newest {
@@ -121,15 +118,6 @@ async fn incomplete_name_failure(client: &Client, text: &str) -> Failure {
         "write REPOSITORY/PIPELINE#NUMBER, such as {example}; leave out the space before `#`, \
          because a shell treats the rest of the line as a comment"
     ))
-}
-
-fn pipeline_request(namespace: &str, repository: &str, pipeline: &str) -> ListRunsRequest {
-    ListRunsRequest {
-        namespace: namespace.to_owned(),
-        repository: repository.to_owned(),
-        pipeline_name: pipeline.to_owned(),
-        ..ListRunsRequest::default()
-    }
 }
 
 /// Returns the name of the newest matching run for a hint, or `None` if it cannot be found.

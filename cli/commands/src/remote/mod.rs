@@ -9,6 +9,7 @@ mod connection_check;
 mod event_position;
 mod event_stream;
 mod find_run;
+mod names;
 mod notice_output;
 mod submit_run;
 mod summary_events;
@@ -29,7 +30,8 @@ pub use access::{access, read_authorities, set_access};
 pub use clean_upload::CleanUpload;
 pub use cluster_runs::ClusterRuns;
 pub use connection_check::check_connections;
-pub use find_run::find_run;
+pub use find_run::{find_run, is_run_id};
+pub use names::{NameKind, PipelineName, Purpose, resolve_name, warn_about_unused_namespace};
 pub use notice_output::NoticeOutput;
 pub use submit_run::submit_runs;
 pub use transfer::{TransferError, transfer};
@@ -117,7 +119,7 @@ pub fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
 /// Returns the error for a command that needs a cluster, but was called without `--server`.
 pub fn needs_cluster(command: &str) -> Failure {
     Failure::new(Exit::Usage, format!("`tenon {command}` needs a cluster"))
-        .hint("set the address of a coordinator with --server http://HOST:7070 or TENON_SERVER")
+        .hint("sign in with `tenon login URL`, or set --server http://HOST:7070 or TENON_SERVER")
 }
 
 impl From<tenon_client::Error> for Failure {

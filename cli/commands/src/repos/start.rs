@@ -49,6 +49,11 @@ pub fn parse_params(texts: &[String]) -> Result<Vec<ParamValue>, Failure> {
 /// Prints the ID of a new run, and how to follow it.
 pub fn print_started_run(run: &Run, output: Output) -> Result<(), Failure> {
     print_output(output, run, || format!("{}\n", run.id))?;
-    terminal::note(&format!("follow the run with `tenon logs --follow {}`", run.argument()));
+    print_follow_hint(run);
     Ok(())
+}
+
+/// Tells the user the name of a new run, in the command that follows it.
+pub fn print_follow_hint(run: &Run) {
+    terminal::note(&format!("follow the run with `tenon logs --follow {}`", run.argument()));
 }

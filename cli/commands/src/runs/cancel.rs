@@ -13,6 +13,7 @@ use crate::args::{CancelChoice, RunsCancelArgs};
 use crate::exit::{Exit, Failure};
 use crate::input::confirmation::confirm;
 use crate::inspect::print_output;
+use crate::remote::PipelineName;
 use crate::terminal;
 
 /// A request to cancel a run, with all details.
@@ -111,8 +112,9 @@ fn find_matching_runs(runs: &dyn RunSource, args: &RunsCancelArgs) -> Result<Vec
         true => vec!["pending".to_owned(), "running".to_owned()],
         false => args.status.clone(),
     };
+    let name = PipelineName::parse(args.pipeline.as_deref().unwrap_or_default());
     let wanted = ListRunsRequest {
-        namespace: args.namespace.clone().unwrap_or_default(),
+        namespace: name.namespace_or(args.namespace.as_deref()),
         status,
         labels: args.selector.clone().unwrap_or_default(),
         ..ListRunsRequest::default()
@@ -124,7 +126,10 @@ fn find_matching_runs(runs: &dyn RunSource, args: &RunsCancelArgs) -> Result<Vec
         true => without_random_suffix(&run.name).to_owned(),
         false => run.pipeline.clone(),
     };
-    let is_meant = |run: &Run| args.pipeline.as_ref().is_none_or(|name| pipeline(run) == *name);
+    let is_meant = |run: &Run| match name.repository {
+        Some(repository) => run.repository == repository && run.pipeline_name == name.pipeline,
+        None => args.pipeline.is_none() || pipeline(run) == name.pipeline,
+    };
     found.retain(|run| is_in_progress(run) && is_meant(run));
     Ok(found)
 }

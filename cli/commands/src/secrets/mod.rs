@@ -12,12 +12,15 @@ use tenon_proto::control::v1::{
 use tenon_query::fields;
 
 use crate::args::{
-    SecretLimitArgs, SecretsCommand, SecretsLimitArgs, SecretsListArgs, SecretsRemoveArgs,
-    SecretsSetArgs,
+    SecretLimitArgs, SecretOwnerArgs, SecretsCommand, SecretsLimitArgs, SecretsListArgs,
+    SecretsRemoveArgs, SecretsSetArgs,
 };
 use crate::exit::{Exit, Failure};
 use crate::inspect::{format_table, print_output};
-use crate::remote::{needs_cluster, with_cluster};
+use crate::remote::{
+    NameKind, Purpose, Remote, needs_cluster, resolve_name, warn_about_unused_namespace,
+    with_cluster,
+};
 use crate::reviews::format_time_ago;
 use crate::{codes, terminal};
 
@@ -59,19 +62,60 @@ fn set_secret(args: &SecretsSetArgs, server: &str) -> Result<(), Failure> {
     };
     // The cluster refuses an empty value, so the limits must not change in that case.
     let limits = to_limits(&args.limits).filter(|_| !request.value_base64.is_empty());
-    let secret = with_cluster(server, async |remote| match limits {
-        Some(limits) => set_with_limits(&remote.client, request, limits).await,
-        None => Ok(remote.client.set_secret(request).await?),
-    })?;
+    let command = format!("tenon secrets set {name}:{key}");
+    let secret = store(server, request, limits, "Secret", &command)?;
     print_output(args.output, &secret, || match &*secret.repository {
         "" => format!("stored {name}:{key} for the namespace {}\n", secret.namespace),
         repository => format!("stored {name}:{key} for the repository {repository}\n"),
     })
 }
 
+/// Stores a key of a Secret, and warns if the user has named no owner and no repository gets it.
+/// The warning calls the Secret `noun`, and suggests `command` with a namespace.
+pub(crate) fn store(
+    server: &str,
+    request: SetSecretRequest,
+    limits: Option<SecretLimits>,
+    noun: &str,
+    command: &str,
+) -> Result<SecretSummary, Failure> {
+    let has_owner = !request.namespace.is_empty() || !request.repository.is_empty();
+    with_cluster(server, async |Remote { client, .. }| {
+        let secret = match limits {
+            Some(limits) => set_with_limits(&client, request, limits).await?,
+            None => client.set_secret(request).await?,
+        };
+        if !has_owner {
+            warn_about_unused_namespace(&client, &secret.namespace, noun, command).await;
+        }
+        Ok(secret)
+    })
+}
+
+/// Removes a key of a Secret, or the whole Secret if `key` is empty.
+pub(crate) fn remove(
+    server: &str,
+    owner: &SecretOwnerArgs,
+    name: &str,
+    key: &str,
+) -> Result<(), Failure> {
+    with_cluster(server, async |Remote { client, .. }| {
+        let namespace = owner.namespace.as_deref();
+        let (namespace, name) = match owner.repository {
+            Some(_) => (namespace.unwrap_or_default().to_owned(), name.to_owned()),
+            None => {
+                resolve_name(&client, NameKind::Secret, name, namespace, Purpose::Remove).await?
+            }
+        };
+        let (repository, key) = (owner.repository.clone().unwrap_or_default(), key.to_owned());
+        client.remove_secret(RemoveSecretRequest { namespace, repository, name, key }).await?;
+        Ok(())
+    })
+}
+
 /// Sets the limits of a Secret, and then its value. In this order, no run gets the value without the
 /// limits, even if the cluster does not support them.
-pub(crate) async fn set_with_limits(
+async fn set_with_limits(
     client: &Client,
     request: SetSecretRequest,
     limits: SecretLimits,
@@ -163,13 +207,7 @@ fn list_secrets(args: &SecretsListArgs, server: &str) -> Result<(), Failure> {
 
 fn remove_secret(args: &SecretsRemoveArgs, server: &str) -> Result<(), Failure> {
     let (name, key) = split_name_and_key(&args.secret)?;
-    let request = RemoveSecretRequest {
-        namespace: args.owner.namespace.clone().unwrap_or_default(),
-        repository: args.owner.repository.clone().unwrap_or_default(),
-        name: name.to_owned(),
-        key: key.unwrap_or_default().to_owned(),
-    };
-    with_cluster(server, async |remote| Ok(remote.client.remove_secret(request).await?))?;
+    remove(server, &args.owner, name, key.unwrap_or_default())?;
     terminal::remark(&format!("removed {}", args.secret));
     Ok(())
 }

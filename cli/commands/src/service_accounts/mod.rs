@@ -4,9 +4,7 @@
 mod kubeconfig;
 
 use serde_json::{Value, json};
-use tenon_proto::control::v1::{
-    ListSecretsRequest, RemoveSecretRequest, SecretSummary, SetSecretRequest,
-};
+use tenon_proto::control::v1::{ListSecretsRequest, SecretSummary, SetSecretRequest};
 use tenon_query::fields;
 use tenon_tekton::connection::{CONNECTION_KEY, account_name, secret_name};
 
@@ -18,7 +16,7 @@ use crate::exit::{Exit, Failure};
 use crate::inspect::{format_table, print_output};
 use crate::remote::{needs_cluster, with_cluster};
 use crate::reviews::format_time_ago;
-use crate::secrets::{describe_limits, set_with_limits, to_limits};
+use crate::secrets::{self, describe_limits, to_limits};
 use crate::{codes, terminal};
 
 /// Executes a subcommand of `tenon service-accounts`.
@@ -43,10 +41,8 @@ fn connect(args: &ServiceAccountsConnectArgs, server: &str) -> Result<(), Failur
         value: json!(context.connection).to_string(),
         value_base64: String::new(),
     };
-    let secret = with_cluster(server, async |remote| match to_limits(&args.limits) {
-        Some(limits) => set_with_limits(&remote.client, request, limits).await,
-        None => Ok(remote.client.set_secret(request).await?),
-    })?;
+    let command = format!("tenon service-accounts connect {} --kubeconfig FILE", args.name);
+    let secret = secrets::store(server, request, to_limits(&args.limits), "connection", &command)?;
     for warning in &context.warnings {
         terminal::wrapped_note(&format!("warning: {warning}"));
     }
@@ -87,21 +83,14 @@ fn list(args: &ServiceAccountsListArgs, server: &str) -> Result<(), Failure> {
 }
 
 fn disconnect(args: &ServiceAccountsDisconnectArgs, server: &str) -> Result<(), Failure> {
-    let request = RemoveSecretRequest {
-        namespace: args.owner.namespace.clone().unwrap_or_default(),
-        repository: args.owner.repository.clone().unwrap_or_default(),
-        name: to_secret_name(&args.name)?,
-        key: String::new(),
-    };
-    with_cluster(server, async |remote| match remote.client.remove_secret(request).await {
-        Err(error) if error.code() == codes::NOT_FOUND_SECRET => {
-            let message = format!("the ServiceAccount {} is not connected", args.name);
-            Err(Failure::new(Exit::Usage, message).code(codes::NOT_FOUND_SECRET).hint(
-                "`tenon service-accounts list` shows the namespace and the repository of each \
-                 connection",
-            ))
+    secrets::remove(server, &args.owner, &to_secret_name(&args.name)?, "").map_err(|failure| {
+        if failure.code.as_deref() != Some(codes::NOT_FOUND_SECRET) {
+            return failure;
         }
-        removed => Ok(removed?),
+        let message = format!("the ServiceAccount {} is not connected", args.name);
+        Failure::new(Exit::Usage, message).code(codes::NOT_FOUND_SECRET).hint(
+            "`tenon service-accounts list` shows the namespace and the repository of each connection",
+        )
     })?;
     print_output(args.output, &json!({"name": args.name}), || {
         format!("disconnected {}\n", args.name)
