@@ -142,14 +142,13 @@ fn execute(coordinators: &CoordinatorCommands) -> Result<Exit, Failure> {
     };
     let cli =
         Cli::from_arg_matches(&matches).map_err(|error| usage_errors::parse_failure(&error))?;
-    let state_dir = cli.state_dir.unwrap_or_else(tenon_history::default_state_dir);
+    let state_dir = cli.state_dir.clone().unwrap_or_else(tenon_history::default_state_dir);
     // Containers mount directories inside the state directory, and mounts need absolute paths.
     let state_dir = std::path::absolute(&state_dir).map_err(|error| {
         Failure::new(Exit::Usage, format!("--state-dir {}: {error}", state_dir.display()))
     })?;
     protect::reject_committed_state(&state_dir)?;
-    // `--server ""` ignores the server from a variable or a config file.
-    let server = cli.server.filter(|server| !server.trim().is_empty());
+    let server = login::select_server(&cli, &state_dir)?;
     let server = server.as_deref();
     remote::set_access(cli.token.as_deref(), cli.ca.as_deref(), server)?;
     // Coordinators always connect to each other directly.

@@ -148,8 +148,8 @@ const GLOBAL: &str = "Global options";
         config files."
 )]
 pub struct Cli {
-    /// URLs of the Tenon cluster to use, e.g. http://c1:7070,http://c2:7070 [default: no cluster,
-    /// only this machine]
+    /// URLs of the Tenon cluster to use, e.g. http://c1:7070,http://c2:7070 [default: this
+    /// machine, or the cluster of `tenon login` if the command needs one]
     #[arg(long, global = true, value_name = "URL[,URL]", help_heading = GLOBAL)]
     pub server: Option<String>,
 

@@ -9,13 +9,16 @@ use super::Output;
 /// Sign in to a Tenon cluster through your company's identity provider
 ///
 /// The command opens a browser in which you confirm the sign-in. It saves the resulting token in
-/// ~/.config/tenon/logins.json. Other commands use this token when --server has the same URL and
-/// --token is not set. They also trust the CA certificates that you pass to this command with --ca.
+/// ~/.config/tenon/logins.json. Other commands use this token for the same URL, unless --token is
+/// set. They also trust the CA certificates that you pass to this command with --ca.
+///
+/// If this is your only login, commands that need a cluster use it without --server. Commands that
+/// also work on this machine, such as `tenon run`, still need --server.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  tenon login https://ci.example.com\n  \
     tenon login https://ci.example.com --no-browser")]
 pub struct LoginArgs {
-    /// URL of the cluster [default: the value of --server]
+    /// URL of the cluster [default: the value of --server, or your only login]
     #[arg(value_name = "URL")]
     pub url: Option<String>,
 
@@ -32,7 +35,7 @@ pub struct LoginArgs {
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  tenon logout https://ci.example.com")]
 pub struct LogoutArgs {
-    /// URL of the cluster [default: the value of --server]
+    /// URL of the cluster [default: the value of --server, or your only login]
     #[arg(value_name = "URL")]
     pub url: Option<String>,
 }

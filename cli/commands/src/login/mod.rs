@@ -1,5 +1,6 @@
 //! The commands `tenon login` and `tenon logout`.
 
+mod default_cluster;
 mod device_flow;
 mod saved_tokens;
 
@@ -18,8 +19,9 @@ use crate::remote::{CONNECT_TIMEOUT, needs_cluster, read_authorities, runtime};
 use crate::terminal;
 use crate::trust::{format_grants, format_minute};
 use device_flow::{PendingLogin, http_client};
-use saved_tokens::{SavedTokens, SavedTrust};
+use saved_tokens::{SavedTokens, SavedTrust, saved_servers};
 
+pub use default_cluster::select_server;
 pub use saved_tokens::{Credentials, saved_login};
 
 /// Executes `tenon login`.
@@ -54,7 +56,14 @@ pub fn login(args: &LoginArgs, server: Option<&str>, ca: Option<&Path>) -> Resul
         })
     })?;
     if server != Some(servers) {
-        terminal::note(&format!("to use this cluster: export TENON_SERVER={servers}"));
+        terminal::note(&if server.is_none() && saved_servers()?.len() == 1 {
+            format!(
+                "commands that need a cluster now use this one; for `tenon run` and `tenon runs \
+                 list` too: export TENON_SERVER={servers}"
+            )
+        } else {
+            format!("to use this cluster: export TENON_SERVER={servers}")
+        });
     }
     if std::env::var_os("TENON_TOKEN").is_some_and(|token| !token.is_empty()) {
         terminal::note(

@@ -63,6 +63,21 @@ pub fn saved_login(servers: Option<&str>) -> Option<Credentials> {
     SavedTokens::read().ok()?.get(&urls)
 }
 
+/// Returns the value of `--server` for each saved login.
+pub fn saved_servers() -> Result<Vec<String>, Failure> {
+    if user_config_dir().is_none() {
+        return Ok(Vec::new());
+    }
+    let saved = SavedTokens::read()?;
+    let mut by_token: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for (url, token) in &saved.tokens {
+        by_token.entry(token).or_default().push(url);
+    }
+    let mut servers: Vec<String> = by_token.values().map(|urls| urls.join(",")).collect();
+    servers.sort();
+    Ok(servers)
+}
+
 impl SavedTokens {
     /// Reads the files. A missing file contains no logins.
     pub fn read() -> Result<SavedTokens, Failure> {

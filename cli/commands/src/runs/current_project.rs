@@ -66,7 +66,7 @@ pub fn find_run(store: &Store, text: &str) -> Result<Summary, Failure> {
         let message = format!("{name} is a run of a cluster, but no cluster is selected");
         return Err(Failure::new(Exit::Usage, message)
             .code(codes::NOT_FOUND_RUN)
-            .hint("select the cluster with --server URL or TENON_SERVER"));
+            .hint("sign in with `tenon login URL`, or set --server URL or TENON_SERVER"));
     }
     let project = Project::current();
     let is_of_project = |run: &Summary| project.as_ref().is_none_or(|it| it.contains(run));
