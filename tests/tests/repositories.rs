@@ -10,6 +10,7 @@ mod gitea;
 mod gitea_server;
 mod limited_secrets;
 mod manual_start;
+pub mod namespaces;
 mod organisations;
 mod reviews;
 mod run_names;

@@ -6,6 +6,7 @@
 use tenon_tests::{CommandOutput, wait_until};
 
 use super::{Block, read_blocks, run_in_shell};
+use crate::repositories::namespaces::connect_organisation;
 use crate::repositories::world::{Repository, World, runs};
 use crate::resolvers::git::run as git;
 
@@ -24,6 +25,15 @@ impl<'w> Reader<'w> {
     fn open(world: &'w World, guide: &str) -> Reader<'w> {
         let options = ["--forge", "github", "--poll", "0"];
         let shop = world.repository("shop", &options, &[("README.md", "A shop")]);
+        Reader::in_clone(world, shop, guide)
+    }
+
+    /// Opens a guide for a repository that `tenon orgs add` has connected, in its own namespace.
+    fn open_in_organisation(world: &'w World, guide: &str) -> Reader<'w> {
+        Reader::in_clone(world, connect_organisation(world), guide)
+    }
+
+    fn in_clone(world: &'w World, shop: Repository<'w>, guide: &str) -> Reader<'w> {
         git(&shop.work, &["config", "user.name", "Ann"]);
         git(&shop.work, &["config", "user.email", "ann@test"]);
         Reader { world, shop, blocks: read_blocks(&format!("docs/guides/{guide}.md")) }
@@ -39,9 +49,19 @@ impl<'w> Reader<'w> {
     /// Executes the first block of commands that contains `text`.
     #[track_caller]
     fn run(&self, text: &str, exit_code: i32) -> CommandOutput {
+        self.run_with_server(&self.world.fleet.servers(), text, exit_code)
+    }
+
+    /// Like [`Reader::run`], for commands that stay on the reader's machine after `tenon login`.
+    #[track_caller]
+    fn run_locally(&self, text: &str, exit_code: i32) -> CommandOutput {
+        self.run_with_server("", text, exit_code)
+    }
+
+    #[track_caller]
+    fn run_with_server(&self, server: &str, text: &str, exit_code: i32) -> CommandOutput {
         let mut blocks = self.blocks.iter().filter(|block| block.language == "sh");
         let commands = &blocks.find(|block| block.text.contains(text)).expect(text).text;
-        let server = self.world.fleet.servers();
         let script =
             format!("export TENON_SERVER={server}\necho {TYPED_VALUE} | (set -e\n{commands})");
         run_in_shell(&self.world.fleet.tenon, &self.shop.work, &script).expect(exit_code)
@@ -80,11 +100,11 @@ fn assert_prints(output: &CommandOutput, text: &str) {
 #[test]
 fn a_monorepo_tests_the_changed_services_and_has_one_required_status() {
     let world = World::start();
-    let reader = Reader::open(&world, "monorepo");
+    let reader = Reader::open_in_organisation(&world, "monorepo");
     let (shop, required) = (&reader.shop, reader.shown("all checks"));
 
     shop.commit("topic-1", &reader.files(), "Test the services");
-    let tried = reader.run("tenon run", 0);
+    let tried = reader.run_locally("tenon run", 0);
     assert_prints(&tried, "the total is correct");
     assert_prints(&tried, "the page shows the shipping costs");
     shop.commit("main", &reader.files(), "Merge the tests");
@@ -124,7 +144,7 @@ fn a_monorepo_tests_the_changed_services_and_has_one_required_status() {
 #[test]
 fn a_release_gets_its_token_after_the_approval() {
     let world = World::start();
-    let reader = Reader::open(&world, "release");
+    let reader = Reader::open_in_organisation(&world, "release");
     let shop = &reader.shop;
     let wait_for_question = || {
         wait_until("the approval", || {
@@ -150,11 +170,18 @@ fn a_release_gets_its_token_after_the_approval() {
 
 #[test]
 fn a_nightly_run_follows_the_schedule_in_its_file() {
-    let world = World::start();
-    let reader = Reader::open(&world, "nightly");
+    follow_nightly_guide(&Reader::open(&World::start(), "nightly"));
+}
 
+#[test]
+fn a_nightly_run_of_an_organisation_needs_no_other_commands() {
+    follow_nightly_guide(&Reader::open_in_organisation(&World::start(), "nightly"));
+}
+
+fn follow_nightly_guide(reader: &Reader<'_>) {
+    let world = reader.world;
     assert!(reader.shop.pushed("main", &reader.files()).is_empty());
-    assert_prints(&reader.run("tenon validate", 0), "checked 1000 orders");
+    assert_prints(&reader.run_locally("tenon validate", 0), "checked 1000 orders");
     wait_until("the schedule", || {
         world.fleet.json(&["schedules", "list"]).to_string().contains("shop:nightly")
     });
