@@ -70,10 +70,10 @@ describe('an operator on a phone', { concurrency: false }, () => {
     await assertUsable(page);
 
     await add(commitFile('.tekton/ci.yaml', runFor('release')));
-    await page.getByText('ci: it waits for the branch release').first().waitFor();
+    await page.getByText('ci: it only runs for the branch release').first().waitFor();
     await page.getByRole('link', { name: 'Open the repository' }).click();
     await page.getByRole('link', { name: 'See why a push started nothing' }).click();
-    await page.getByRole('region', { name: 'Webhook deliveries' }).getByText('ci: it waits for the branch release').waitFor();
+    await page.getByRole('region', { name: 'Webhook deliveries' }).getByText('ci: it only runs for the branch release').waitFor();
     await page.getByRole('region', { name: 'Connection' }).getByText('No event has arrived yet').waitFor();
     await page.getByRole('button', { name: 'Check' }).click();
     await page.getByRole('region', { name: 'Connection' }).getByText('not every push to main starts a run').waitFor();

@@ -99,7 +99,7 @@ fn print_failed_steps(
     });
     for task in tasks {
         if task.steps.is_empty() {
-            let (task, message) = (&task.name, &task.message);
+            let (task, message) = (&task.name, tenon_engine::wording::describe("", &task.message));
             terminal::note(&format!("{name}: task {task} failed outside its steps: {message}"));
         }
         for step in task.steps {

@@ -124,7 +124,7 @@ mod tests {
         let found = excerpt(&[&lines(50), &error, &lines(100)]);
         assert_eq!(found.lines, ["compiling", "error: no such type", "line 0", "line 1", "line 2"]);
         assert_eq!(found.error, Some(1));
-        let old = excerpt(&[&error, &lines(1500), &lines(1500)]);
+        let old = excerpt(&[&error, &lines(SEARCHED_LINES), &lines(SEARCHED_LINES)]);
         assert_eq!((old.lines.len(), old.error), (10, None));
     }
 
