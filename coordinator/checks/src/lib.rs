@@ -35,5 +35,5 @@ pub use state::{
 };
 pub use statuses::Status;
 pub use store::{Record, Store, prune};
-pub use summaries::{SUMMARY, TargetRule, name_summary_of};
+pub use summaries::{SUMMARY, find_other_summaries, name_summary_of};
 pub use synchronize::{Inbox, Progress, Rerun, SendOutcome, StatusHost, SyncReport, synchronize};

@@ -148,14 +148,20 @@ impl CommitChecks {
         self.checks_mut().filter(is_unfinished).collect()
     }
 
-    /// Returns the summary status that the forge gets for a source.
+    /// Returns the summary status that decides about a source. If its target requires other summaries
+    /// than its own, this is the worst of those.
     fn find_summary(&self, source: &Event, waiting: &[Event]) -> Option<Status> {
-        let stored = self.suite_of(source).map(|suite| &suite.event);
-        let stored = stored.filter(|stored| stored.target_branch == source.target_branch);
-        let name = self.name_of(Some(&name_summary_of(stored.unwrap_or(source))));
-        let summaries =
-            self.derive_statuses(waiting).into_iter().filter(|status| status.name == name);
-        summaries.max_by_key(|status| status.key == self.key_of(&name, &Place::of(source)))
+        let suite = self.suite_of(source);
+        let suite = suite.filter(|suite| suite.event.target_branch == source.target_branch);
+        let own = self.name_of(Some(&name_summary_of(suite.map_or(source, |suite| &suite.event))));
+        let names =
+            suite.map_or_else(|| [own.clone()].into(), |suite| self.list_summaries_of(suite));
+        let mut summaries = self.derive_statuses(waiting);
+        summaries.retain(|status| names.contains(&status.name));
+        summaries.into_iter().min_by_key(|status| {
+            let is_elsewhere = status.key != self.key_of(&status.name, &Place::of(source));
+            (is_elsewhere, status.verdict.rank(), status.name == own)
+        })
     }
 
     /// Returns the suites whose checks make up the result for a source.
@@ -188,8 +194,11 @@ impl CommitChecks {
                         && suite.event.number.is_some()
                         && suite.event.target_branch == event.target_branch
                 });
-                let without_target =
-                    |suite: &Suite| Event { target_branch: String::new(), ..suite.event.clone() };
+                let without_target = |suite: &Suite| Event {
+                    target_branch: String::new(),
+                    main_branch: String::new(),
+                    ..suite.event.clone()
+                };
                 waiting.extend(requests.map(without_target));
             }
             let is_remark = event.is_comment() && CommentCommand::parse(&event.comment).is_none();

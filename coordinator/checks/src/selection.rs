@@ -10,7 +10,6 @@ use tenon_forge::{BranchSnapshot, CommitState, Event, EventKind, Forge, PullRequ
 use crate::processed_commits::find_processed_commit;
 use crate::state::{Check, CommitChecks, Coverage, EventFields, Head, Suite, Verdict};
 use crate::store::{SNAPSHOT, Store, list_heads, read_commit, read_head, update_commit};
-use crate::summaries::{TargetRule, name_summary_of};
 
 /// The maximum number of a commit's suites that are unapproved or no longer current.
 const MAX_MINOR_SUITES: usize = 20;
@@ -104,6 +103,8 @@ pub async fn await_new_targets<S: Store>(store: &S, requests: &[Event]) -> Resul
         let change = |checks: &mut CommitChecks| {
             if let Some(suite) = checks.suite_of_mut(request) {
                 suite.coverage = Coverage::Partial;
+                // The new target is unknown, so the common summary becomes pending.
+                suite.event.main_branch.clear();
             }
         };
         update_commit(store, &request.commit, change).await?;
@@ -141,8 +142,8 @@ pub struct Selection {
     /// The description of the approval that the event brings.
     pub approval: Option<String>,
     pub targets_main: bool,
-    /// The summaries that the target requires, if it is not the main branch and the forge was asked.
-    pub target_rule: Option<TargetRule>,
+    /// See [`Suite::other_summaries`]. `None` if the forge was not asked.
+    pub other_summaries: Option<BTreeSet<String>>,
     pub reads: EventFields,
     /// Whether the checks for this state of the source were already selected, or rejected.
     pub is_repetition: bool,
@@ -363,12 +364,6 @@ impl Selection {
         } else if self.main_branch.is_some() {
             checks.main_branch.clone_from(&self.main_branch);
         }
-        let summary = checks.name_of(Some(&name_summary_of(&self.event)));
-        match self.target_rule {
-            Some(TargetRule::OwnSummary) => _ = checks.optional_summaries.remove(&summary),
-            Some(_) => _ = checks.optional_summaries.insert(summary),
-            None => {}
-        }
         let empty = Suite {
             event: self.event.to_state(),
             registration: repository.registration(),
@@ -397,8 +392,8 @@ impl Selection {
         suite.is_current = self.is_current;
         suite.is_admitted |= self.is_admitted;
         suite.targets_main |= self.targets_main;
-        if let Some(rule) = self.target_rule {
-            suite.needs_common_summary = rule == TargetRule::CommonSummary;
+        if let Some(names) = &self.other_summaries {
+            suite.other_summaries.clone_from(names);
         }
         if self.reads != EventFields::default() {
             suite.reads = self.reads;

@@ -64,9 +64,6 @@ pub struct CommitChecks {
     pub suites: Vec<Suite>,
     /// The statuses that the forge has or may have received, by [`crate::Status::key`].
     pub shown: BTreeMap<String, ShownStatus>,
-    /// The names of the summaries that, according to the forge, their targets do not require.
-    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
-    pub optional_summaries: BTreeSet<String>,
     /// The time of the latest event, in milliseconds since 1970.
     pub changed_ms: i64,
     /// Whether the forge agrees, and only a new event can change a status.
@@ -119,9 +116,9 @@ pub struct Suite {
     pub approval: Option<String>,
     /// Whether the pushed branch, or the target of the pull request, is the main branch.
     pub targets_main: bool,
-    /// Whether the target is another branch, but requires the summary of the main branch.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub needs_common_summary: bool,
+    /// The summaries that the target requires besides its own, without the prefix of their names.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub other_summaries: BTreeSet<String>,
     pub reads: EventFields,
     /// The checks by the name of their PipelineRun, or of a file with errors.
     pub checks: BTreeMap<String, Check>,

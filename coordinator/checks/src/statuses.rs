@@ -207,8 +207,9 @@ impl CommitChecks {
 
     /// Returns the replacement for a status that no suite has anymore, or `None` if it can stay.
     fn replace_obsolete(&self, shown: &ShownStatus, deciding: &[&Suite]) -> Option<Verdict> {
-        if self.may_permit_merge(&shown.name) {
-            let text = "No pull request to this status's branch has this commit anymore";
+        // A branch may require a summary, so only a result may make it green.
+        if self.is_summary(&shown.name) {
+            let text = "Not finished, because the pull request has another target now";
             let has_ended = shown.state.is_some_and(CommitState::is_final);
             return (!has_ended).then(|| Verdict::new(CommitState::Cancelled, text));
         }

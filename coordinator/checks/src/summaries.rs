@@ -1,15 +1,16 @@
 //! Derives the summary statuses of a commit, which branch protection can require.
 //!
 //! A forge attaches statuses to commits, and a commit can be merged into several branches. Each target
-//! therefore has a summary with a name of its own. The *common* summary, whose name contains no branch,
-//! belongs to the main branch. Another branch only gets it too if its protection requires that name.
+//! therefore has a summary with a name of its own. That of the main branch is the *common* summary, whose
+//! name contains no branch. A pull request only gets other summaries if its target requires them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tenon_forge::{CommitState, Event, RequiredStatuses};
+use tenon_forge::{CommitState, Event};
 
 use crate::state::{CommitChecks, Coverage, Place, Suite, Verdict};
 use crate::statuses::NOT_NEEDED;
+use crate::store::{Store, read_commit};
 
 /// The last part of the common summary's name. No PipelineRun can have this name.
 pub const SUMMARY: &str = "all checks";
@@ -17,42 +18,48 @@ pub const SUMMARY: &str = "all checks";
 /// The description of a pending summary. It has no count, because each change costs a request.
 pub(crate) const IN_PROGRESS: &str = "Waiting for the checks of this commit";
 
+/// The end of the description of a common summary that is green only for other targets.
+const SHARED_NAME_WARNING: &str =
+    "; warning: also counts for the main branch, so require this branch's own summary instead";
+
 /// The maximum number of characters of a branch in the name of a summary. Forges limit the name.
 const MAX_BRANCH_CHARS: usize = 100;
 
-/// The summary that the protection of a target other than the main branch requires.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TargetRule {
-    NoSummary,
-    OwnSummary,
-    CommonSummary,
-}
-
-impl TargetRule {
-    /// Returns the rule for the target of an event. `prefix` begins the names of all statuses.
-    pub fn find(required: &RequiredStatuses, prefix: &str, event: &Event) -> TargetRule {
-        if required.contains(&format!("{prefix} / {SUMMARY}")) {
-            TargetRule::CommonSummary
-        } else if required.contains(&format!("{prefix} / {}", name_summary_of(event))) {
-            TargetRule::OwnSummary
-        } else {
-            TargetRule::NoSummary
-        }
+/// Returns the value of [`Suite::other_summaries`] for a pull request or merge group. `is_required` says
+/// whether the rule of its target matches the name of a status.
+pub async fn find_other_summaries<S: Store>(
+    store: &S,
+    event: &Event,
+    is_required: impl Fn(&str) -> bool,
+) -> Result<BTreeSet<String>, S::Error> {
+    let start = store.repository().commit_status_name(Some(""));
+    let is_required = |name: &str| is_required(&format!("{start}{name}"));
+    let own = name_summary_of(event);
+    // A wildcard also matches the summary of an earlier target, which would block the merge.
+    let (checks, _) = read_commit(store, &event.commit).await?;
+    let shown = checks.shown.values().filter(|shown| checks.is_summary(&shown.name));
+    let mut names: BTreeSet<String> =
+        shown.filter_map(|shown| shown.name.strip_prefix(&start)).map(str::to_owned).collect();
+    if !is_required(&own) {
+        names.insert(SUMMARY.to_owned());
+        names.extend(event.number.map(|_| name_summary_for(&event.target_branch)));
+        names.extend(event.merge_group().map(|(base, _)| name_summary_for(base)));
     }
+    names.retain(|name| *name != own && is_required(name));
+    Ok(names)
 }
 
 /// Returns the last part of the name of the summary for an event's target.
 pub fn name_summary_of(event: &Event) -> String {
-    match event.other_target() {
-        None => SUMMARY.to_owned(),
-        Some(target) if target.chars().count() <= MAX_BRANCH_CHARS => {
-            format!("{SUMMARY} ({target})")
-        }
-        Some(target) => {
-            let hash = tenon_forge::hash(target.as_bytes());
-            format!("{SUMMARY} ({target:.MAX_BRANCH_CHARS$} {hash:.16})")
-        }
+    event.other_target().map_or_else(|| SUMMARY.to_owned(), name_summary_for)
+}
+
+fn name_summary_for(branch: &str) -> String {
+    if branch.chars().count() <= MAX_BRANCH_CHARS {
+        return format!("{SUMMARY} ({branch})");
     }
+    let hash = tenon_forge::hash(branch.as_bytes());
+    format!("{SUMMARY} ({branch:.MAX_BRANCH_CHARS$} {hash:.16})")
 }
 
 impl CommitChecks {
@@ -74,22 +81,40 @@ impl CommitChecks {
                 }
             }
         }
-        // The event has no target if that was deleted. Its suite then names the summary.
-        let has_target = |event: &&&Event| event.is_proposal() && !event.target_branch.is_empty();
-        for event in waiting.iter().filter(has_target) {
-            let name = self.name_of(Some(&name_summary_of(event)));
-            places.entry(name).or_default().push(Place::of(event));
+        // An event cannot change the result for another target. The common summary is the exception,
+        // because only the forge knows which targets require it.
+        let mut pending = BTreeSet::new();
+        for event in waiting {
+            let is_affected = |suite: &&&Suite| {
+                !event.is_proposal() || suite.event.target_branch == event.target_branch
+            };
+            let affected = deciding.iter().filter(is_affected);
+            pending.extend(affected.flat_map(|suite| self.list_summaries_of(suite)));
+            pending.insert(common.clone());
+            if event.is_proposal() {
+                let name = self.name_of(Some(&name_summary_of(event)));
+                places.entry(name.clone()).or_default().push(Place::of(event));
+                pending.insert(name);
+            }
         }
         if (places.is_empty() || self.main_branch.is_some()) && self.has_shown(&common) {
             places.entry(common).or_default();
         }
         let add_verdict = |(name, places): (String, Vec<Place>)| {
-            let verdict = if !waiting.is_empty() {
+            let verdict = if pending.contains(&name) {
                 Verdict::new(CommitState::Running, IN_PROGRESS)
             } else if places.is_empty() {
                 self.summarize_merged()
             } else {
-                summarize_suites(&self.select_for_summary(deciding, &name))
+                let suites = self.select_for_summary(deciding, &name);
+                let mut verdict = summarize_suites(&suites);
+                if name == self.name_of(Some(SUMMARY))
+                    && verdict.is_green()
+                    && suites.iter().all(|suite| suite.event.other_target().is_some())
+                {
+                    verdict.text.push_str(SHARED_NAME_WARNING);
+                }
+                verdict
             };
             (name, (places, verdict))
         };
@@ -109,9 +134,8 @@ impl CommitChecks {
     }
 
     /// Returns the names of the summaries that show the result of a suite.
-    fn list_summaries_of(&self, suite: &Suite) -> BTreeSet<String> {
-        let common = suite.needs_common_summary.then(|| SUMMARY.to_owned());
-        let names = common.into_iter().chain([name_summary_of(&suite.event)]);
+    pub(crate) fn list_summaries_of(&self, suite: &Suite) -> BTreeSet<String> {
+        let names = suite.other_summaries.iter().cloned().chain([name_summary_of(&suite.event)]);
         names.map(|name| self.name_of(Some(&name))).collect()
     }
 
@@ -135,11 +159,6 @@ impl CommitChecks {
     pub(crate) fn is_summary(&self, name: &str) -> bool {
         let rest = name.strip_prefix(&self.name_of(Some(SUMMARY)));
         rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(" ("))
-    }
-
-    /// Returns whether a status is a summary that its target may require. Only a result makes it green.
-    pub(crate) fn may_permit_merge(&self, name: &str) -> bool {
-        self.is_summary(name) && !self.optional_summaries.contains(name)
     }
 }
 

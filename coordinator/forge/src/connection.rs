@@ -360,7 +360,7 @@ fn matches_any(patterns: &BTreeSet<String>, path: &str) -> bool {
 }
 
 /// Returns whether a path matches a pattern in which `*` stands for any text, including slashes.
-pub(crate) fn matches_pattern(pattern: &str, path: &str) -> bool {
+fn matches_pattern(pattern: &str, path: &str) -> bool {
     let (pattern, path) = (pattern.to_ascii_lowercase(), path.to_ascii_lowercase());
     let Some((front, last)) = pattern.rsplit_once('*') else { return pattern == path };
     let mut literals = front.split('*');

@@ -4,7 +4,6 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 
 use crate::api::{ApiCall, RepositoryApi};
-use crate::connection::matches_pattern;
 use crate::forge::Forge;
 use crate::json::{flag, list, text};
 
@@ -20,7 +19,9 @@ impl Forge {
 
 /// The names of the statuses that a branch requires. On Gitea, they can contain wildcards.
 #[derive(Debug, Default)]
-pub struct RequiredStatuses(Vec<String>);
+pub struct RequiredStatuses {
+    pub patterns: Vec<String>,
+}
 
 impl RequiredStatuses {
     /// Builds the requests for a branch and, on GitHub, for the rules of its rulesets.
@@ -35,30 +36,20 @@ impl RequiredStatuses {
     /// Adds the names in a response to one of [`RequiredStatuses::build_calls`].
     pub fn add_response(&mut self, body: &str) {
         let body: Value = serde_json::from_str(body).unwrap_or_default();
-        let path = if flag(&body, "enable_status_check") {
-            "status_check_contexts"
-        } else {
-            "protection.required_status_checks.contexts"
-        };
-        self.0.extend(list(&body, path).iter().filter_map(Value::as_str).map(str::to_owned));
+        let names = |path| list(&body, path).iter().filter_map(Value::as_str).map(str::to_owned);
+        if flag(&body, "enable_status_check") {
+            self.patterns.extend(names("status_check_contexts"));
+            if self.patterns.is_empty() {
+                // A rule without patterns requires all statuses.
+                self.patterns.push("*".to_owned());
+            }
+        }
+        self.patterns.extend(names("protection.required_status_checks.contexts"));
         for rule in body.as_array().into_iter().flatten() {
             let checks = list(rule, "parameters.required_status_checks");
-            self.0.extend(checks.iter().map(|check| text(check, "context")));
+            self.patterns.extend(checks.iter().map(|check| text(check, "context")));
         }
     }
-
-    /// Returns whether a status with this name is required.
-    pub fn contains(&self, name: &str) -> bool {
-        self.0.iter().any(|pattern| matches_pattern(&to_asterisks(pattern), name))
-    }
-}
-
-/// Replaces the wildcards `?`, `[…]` and `{…}` with `*`, which matches at least the same names.
-fn to_asterisks(pattern: &str) -> String {
-    let mut parts = pattern.split(['[', '{']);
-    let first = parts.next().unwrap_or_default();
-    let rest = parts.map(|part| part.rsplit([']', '}']).next().unwrap_or_default());
-    [first].into_iter().chain(rest).collect::<Vec<_>>().join("*").replace('?', "*")
 }
 
 #[cfg(test)]
@@ -69,24 +60,18 @@ mod tests {
 
     #[test]
     fn the_rules_of_both_forges_name_their_statuses() {
-        let name = "CI / all checks";
-        let gitea =
-            |pattern| json!({"enable_status_check": true, "status_check_contexts": [pattern]});
-        let ruleset = json!({"parameters": {"required_status_checks": [{"context": name}]}});
-        for (response, is_required) in [
-            (gitea(name), true),
-            (gitea("CI / *"), true),
-            (gitea("CI / {all checks,lint}"), true),
-            (gitea("CI / all checks (release/1)"), false),
-            (gitea("other/*"), false),
-            (json!({"enable_status_check": false, "status_check_contexts": [name]}), false),
-            (json!({"protection": {"required_status_checks": {"contexts": [name]}}}), true),
-            (json!([{"type": "deletion"}, ruleset]), true),
-            (json!({"protected": false}), false),
+        let ruleset = json!({"parameters": {"required_status_checks": [{"context": "a"}]}});
+        for (response, expected) in [
+            (json!({"enable_status_check": true, "status_check_contexts": ["a"]}), "a"),
+            (json!({"enable_status_check": true, "status_check_contexts": null}), "*"),
+            (json!({"enable_status_check": false, "status_check_contexts": ["a"]}), ""),
+            (json!({"protection": {"required_status_checks": {"contexts": ["a"]}}}), "a"),
+            (json!([{"type": "deletion"}, ruleset]), "a"),
+            (json!({"protected": false}), ""),
         ] {
             let mut required = RequiredStatuses::default();
             required.add_response(&response.to_string());
-            assert_eq!(required.contains(name), is_required, "{response}");
+            assert_eq!(required.patterns.join(" "), expected, "{response}");
         }
     }
 }

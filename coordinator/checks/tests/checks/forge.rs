@@ -55,6 +55,8 @@ pub struct ModelForge {
     pub first_branches: BTreeMap<String, String>,
     /// Whether the branch `release` requires the summary of the main branch.
     pub has_old_rule: bool,
+    /// Whether the rules of all branches match every name.
+    pub has_wildcard_rule: bool,
     pub requests: Vec<Request>,
     /// The states by the result of [`ModelForge::board`] and by name.
     pub statuses: BTreeMap<(String, String), BTreeMap<String, CommitState>>,

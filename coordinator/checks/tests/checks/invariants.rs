@@ -73,14 +73,11 @@ impl World {
             };
             is_green && forge.commits[&event.commit].iter().any(is_missing)
         };
-        // These rules cannot tell the targets apart. Nothing requires a summary for a topic.
+        // These rules cannot tell the targets apart.
         if forge.kind == Some(Forge::GitLab) || forge.has_old_rule {
             return None;
         }
-        let mut protected = forge
-            .open_requests()
-            .filter(|(_, request)| ["main", "release"].contains(&&*request.event.target_branch));
-        let (index, _) = protected.find(|(_, request)| is_borrowed(&request.event))?;
+        let (index, _) = forge.open_requests().find(|(_, request)| is_borrowed(&request.event))?;
         Some(format!("pull request {index} has a summary that was not earned for its target"))
     }
 

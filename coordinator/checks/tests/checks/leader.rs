@@ -347,17 +347,17 @@ impl Cluster {
             || head_of("main").as_ref() == Some(&event.commit);
         selection.main_branch = is_on_main.then(|| "main".to_owned());
         selection.targets_main = event.target_branch == "main";
-        selection.target_rule = event.other_target().map(|target| {
-            let world = self.world.borrow();
-            match target {
-                _ if world.bug == Some(Bug::SharesSummaryBetweenTargets) => {
-                    TargetRule::CommonSummary
+        if !event.main_branch.is_empty() {
+            let is_required = |name: &str| {
+                let World { forge, bug, .. } = &*self.world.borrow();
+                match name.trim_start_matches(PREFIX) {
+                    name if *bug == Some(Bug::SharesSummaryBetweenTargets) => name == SUMMARY,
+                    name => forge.has_wildcard_rule || name == forge.summary_for(&event),
                 }
-                "release" if world.forge.has_old_rule => TargetRule::CommonSummary,
-                "release" => TargetRule::OwnSummary,
-                _ => TargetRule::NoSummary,
-            }
-        });
+            };
+            selection.other_summaries =
+                Some(find_other_summaries(self, &event, is_required).await?);
+        }
         if !event.is_own_code() {
             selection.coverage =
                 Coverage::Unapproved(Verdict::new(CommitState::Held, "needs an approval"));

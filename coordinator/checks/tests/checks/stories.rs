@@ -79,7 +79,7 @@ fn a_new_target_replaces_the_checks_and_ignores_reruns_for_the_old_one() {
     story.act(|forge| forge.change(0, |request| request.event.target_branch = "main".into()));
     story.cluster.world.borrow_mut().rerun(0);
     story.cluster.settle();
-    story.shows("all checks: Running, all checks (parent): Succeeded, ci: Running, old: Succeeded");
+    story.shows("all checks: Running, all checks (parent): Failed, ci: Running, old: Succeeded");
 }
 
 #[test]
@@ -143,6 +143,18 @@ fn only_a_branch_that_requires_it_gets_the_summary_of_the_main_branch() {
         story.act(|forge| forge.open("topic", "release", false));
         story.shows(expected);
     }
+}
+
+#[test]
+fn a_wildcard_adds_no_summary_but_lets_that_of_an_earlier_target_follow_the_new_one() {
+    let story = Story::new(&[("ci", Request("release")), ("ci", Request("main"))]);
+    story.act(|forge| forge.has_wildcard_rule = true);
+    story.act(|forge| forge.open("topic", "release", false));
+    story.end(0, Failed);
+    story.shows("all checks (release): Failed, ci: Failed");
+    story.act(|forge| forge.change(0, |request| request.event.target_branch = "main".into()));
+    story.end(1, Succeeded);
+    story.shows("all checks: Succeeded, all checks (release): Succeeded, ci: Succeeded");
 }
 
 #[test]
@@ -215,7 +227,7 @@ fn a_stacked_pull_request_is_pending_as_soon_as_its_target_is_deleted() {
     let requests = complete(find_requests_to(&story.cluster, "parent")).unwrap();
     complete(await_new_targets(&story.cluster, &requests)).unwrap();
     story.cluster.settle();
-    story.shows("all checks (parent): Running, ci: Succeeded");
+    story.shows("all checks: Running, all checks (parent): Succeeded, ci: Succeeded");
     story.poll();
     story.shows("all checks: Running, all checks (parent): Succeeded, ci: Running");
 }

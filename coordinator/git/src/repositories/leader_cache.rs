@@ -144,7 +144,8 @@ impl RepositoryWorker {
             return Ok(Vec::new());
         };
         let found = find_requests_to(&self.checks_of(repository), target_branch).await;
-        let without_target = |request| Event { target_branch: String::new(), ..request };
+        let without_target =
+            |request| Event { target_branch: String::new(), main_branch: String::new(), ..request };
         Ok(found.map_err(Fault::internal)?.into_iter().map(without_target).collect())
     }
 

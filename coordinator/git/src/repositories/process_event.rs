@@ -31,7 +31,7 @@ use super::source_head::SourceHead;
 use super::start_errors::FailedEvent;
 use super::start_runs::{FetchedEvent, NO_PIPELINE_FILES};
 use super::submit::repository_urls;
-use super::target_rules::read_target_rule;
+use super::target_rules::read_other_summaries;
 use super::verified_origin::is_main_branch;
 
 /// The message for an event that starts no runs because of its commit message.
@@ -155,9 +155,9 @@ impl RepositoryWorker {
             Some(false) => CommitAge::ReplacedBy(String::new()),
             _ => head.age(event, known.as_ref().map(|known| &known.event)),
         };
-        let target_rule = read_target_rule(store, event, head.main_branch()).await?;
+        let summaries = read_other_summaries(store, event, head.main_branch(), outcome).await?;
         outcome.selection = Selection::begin(store, &delivery.id, event, age).await?;
-        outcome.selection.target_rule = target_rule;
+        outcome.selection.other_summaries = summaries;
         outcome.selection.forge = delivery.forge;
         outcome.selection.is_admitted = is_admitted;
         locate_on_main_branch(&mut outcome.selection, event, &head, checkout).await?;

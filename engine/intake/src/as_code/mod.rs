@@ -42,6 +42,7 @@ pub use named::{AnnotationReference, ObjectLocation, named, place};
 pub use owners::owners;
 pub use path_filter::example_path;
 pub(super) use pattern::AnnotationPattern;
+pub use pattern::matches_any_pattern;
 pub use payload::{WebhookPayload, compute};
 pub use schedules::{
     CronCheck, CronLine, SCHEDULE_ANNOTATION, check_schedules, find_schedules, is_only_scheduled,

@@ -184,6 +184,16 @@ impl AnnotationPattern {
     }
 }
 
+/// Returns whether a name matches one of the patterns. An invalid pattern matches only itself.
+pub fn matches_any_pattern(patterns: &[String], name: &str) -> bool {
+    let meter = &tenon_cel::CostBudget::default().meter();
+    let matches =
+        |pattern: &AnnotationPattern| pattern.matches_any([name].into_iter(), meter) == Ok(true);
+    patterns
+        .iter()
+        .any(|text| text == name || AnnotationPattern::new(text, meter).as_ref().is_ok_and(matches))
+}
+
 /// Parses a class of characters after its `[`.
 fn parse_class(chars: &mut Peekable<Chars<'_>>, pattern: &str) -> Result<Element, InvalidPattern> {
     let is_negated = chars.next_if_eq(&'!').is_some();
