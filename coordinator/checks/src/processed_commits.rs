@@ -36,7 +36,10 @@ pub(crate) async fn find_processed_commit<S: Store>(
         return Ok(None);
     }
     let (processed, since_ms) = match &head {
-        Some(head) => (Some(find_last_success(store, head).await?), head.changed_ms),
+        Some(Head { untested_since: Some(commit), .. }) if *commit != event.commit => {
+            return Ok(Some(commit.clone()));
+        }
+        Some(head) => (Some(head.event.commit.clone()), head.changed_ms),
         None => {
             let (snapshot, _) = read_snapshot(store).await?;
             let Some(mut snapshot) = snapshot else { return Ok(None) };
@@ -49,17 +52,6 @@ pub(crate) async fn find_processed_commit<S: Store>(
     };
     let has_no_gap = follows_without_gap(store, event, &processed, since_ms).await?;
     Ok(Some(if has_no_gap { event.before.clone() } else { processed }))
-}
-
-/// Returns the commit of a head or, if its runs could not be selected, the one that came before.
-async fn find_last_success<S: Store>(store: &S, head: &Head) -> Result<String, S::Error> {
-    let event = &head.event;
-    let (checks, _) = read_commit(store, &event.commit).await?;
-    let coverage = checks.suite_of(event).map(|suite| &suite.coverage);
-    Ok(match coverage {
-        Some(Coverage::Failed(_)) => event.processed.as_ref().unwrap_or(&event.before).clone(),
-        _ => event.commit.clone(),
-    })
 }
 
 /// Returns whether all pushes between the commit `processed` and an event were processed after

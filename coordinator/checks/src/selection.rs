@@ -5,7 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tenon_forge::{BranchSnapshot, CommitState, Event, EventKind, Forge, PullRequest, Repository};
+use tenon_forge::{
+    BranchSnapshot, COMPARISON_ID_PREFIX, CommitState, Event, EventKind, Forge, PullRequest,
+    Repository,
+};
 
 use crate::processed_commits::find_processed_commit;
 use crate::state::{Check, CommitChecks, Coverage, EventFields, Head, Suite, Verdict};
@@ -328,6 +331,9 @@ impl Selection {
             let Event { author, author_name, author_account, page, .. } = earlier;
             head.event = Event { author, author_name, author_account, page, ..head.event };
         }
+        if self.event.kind == EventKind::Push && self.event.reports_state() {
+            head.untested_since = self.find_untested_base();
+        }
         head.registration = repository.registration();
         (head.is_main, head.is_admitted, head.is_baseline) =
             (self.is_main(), self.is_admitted || was_admitted, false);
@@ -335,6 +341,19 @@ impl Selection {
             head.pipelines.clone_from(&self.pipelines);
         }
         head
+    }
+
+    /// Returns the commit with which the next push must be compared, unless that is this one. The marker
+    /// `[skip ci]` applies to one push, and not to those that were missed before it.
+    fn find_untested_base(&self) -> Option<String> {
+        let base = self.event.processed.as_ref().unwrap_or(&self.event.before);
+        let may_have_gap =
+            *base != self.event.before || self.delivery.starts_with(COMPARISON_ID_PREFIX);
+        match self.coverage {
+            Coverage::Failed(_) => Some(base.clone()),
+            Coverage::Suppressed => may_have_gap.then(|| base.clone()),
+            _ => None,
+        }
     }
 
     fn is_main(&self) -> bool {

@@ -28,6 +28,9 @@ pub struct Head {
     /// For the main branch, the names of the valid PipelineRuns in its files, and [`FILES_PIPELINE`]
     /// if the files have errors. `None` if they are unknown.
     pub pipelines: Option<BTreeSet<String>>,
+    /// The last commit whose changes were matched against path filters, if that is not the head.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub untested_since: Option<String>,
     pub changed_ms: i64,
 }
 

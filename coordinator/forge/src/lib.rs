@@ -64,7 +64,7 @@ pub use connection::{
 };
 pub use delivery::{Delivery, Stage, StatusReport, TriggerResult};
 pub use detection::{build_detection_calls, build_version_call, has_skipped_state, is_response_of};
-pub use duplicates::find_first_delivery;
+pub use duplicates::{COMPARISON_ID_PREFIX, find_first_delivery};
 pub use event::{AuthorTrust, Event, EventKind, ForgeUser};
 pub use event_repository::EventRepository;
 pub use forge::{Forge, UnknownForge};

@@ -50,6 +50,8 @@ pub struct ModelForge {
     /// The PipelineRuns in each commit.
     pub commits: BTreeMap<String, Vec<(&'static str, Trigger)>>,
     pub branches: BTreeMap<String, String>,
+    /// The commits whose messages contain `[skip ci]`.
+    pub suppressed: BTreeSet<String>,
     pub main_commits: BTreeSet<String>,
     /// The branches as they were when the repository was connected.
     pub first_branches: BTreeMap<String, String>,

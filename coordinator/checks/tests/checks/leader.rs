@@ -364,6 +364,10 @@ impl Cluster {
             return selection.finish(self).await;
         }
         selection.is_admitted = true;
+        if self.world.borrow().forge.suppressed.contains(&event.commit) {
+            selection.coverage = Coverage::Suppressed;
+            return selection.finish(self).await;
+        }
         let mut selected = {
             let forge = &self.world.borrow().forge;
             selection.reads.draft =

@@ -6,7 +6,7 @@ use tenon_checks::{
 use tenon_forge::CommitState::{self, Failed, Running, Succeeded};
 use tenon_forge::{Delivery, Forge, Stage, StatusReport};
 
-use crate::forge::Trigger::{self, Push, Ready, Request, SkippedFor};
+use crate::forge::Trigger::{self, ChangedApi, Push, Ready, Request, SkippedFor};
 use crate::forge::{ModelForge, PREFIX};
 use crate::leader::{Cluster, Run, complete, run_id};
 
@@ -163,6 +163,25 @@ fn a_required_summary_of_an_earlier_target_never_turns_green() {
     story.act(|forge| forge.open("topic", "main", false));
     story.act(|forge| forge.change(0, |request| request.event.target_branch = "parent".into()));
     story.shows("all checks: Cancelled, all checks (parent): Succeeded, ci: Succeeded");
+}
+
+#[test]
+fn skip_ci_does_not_cover_the_changes_of_a_lost_push() {
+    for (is_lost, deployments) in [(false, 1), (true, 2)] {
+        let story = Story::new(&[]);
+        let push = |forge: &mut ModelForge, api, is_suppressed: bool| {
+            let commit = forge.commit(&[("deploy", ChangedApi(api))]);
+            forge.suppressed.extend(is_suppressed.then(|| commit.clone()));
+            forge.push("main", Some(&commit));
+        };
+        story.act(|forge| push(forge, 1, false));
+        if is_lost {
+            story.act_without_webhook(|forge| push(forge, 2, false));
+        }
+        story.act(|forge| push(forge, 2, true));
+        story.act(|forge| push(forge, 2, false));
+        assert_eq!(story.cluster.world.borrow().runs.len(), deployments);
+    }
 }
 
 #[test]
