@@ -27,7 +27,8 @@ pub use comparison::{Comparison, ComparisonHost, MAX_CHANGED_REFS, compare};
 pub use deliveries::{DeliveryProgress, import_reports};
 pub use overview::{CheckOverview, CheckState, Overview};
 pub use selection::{
-    CommitAge, PullRequests, Selection, await_new_targets, close, correct_event, find_requests_to,
+    CommitAge, PullRequests, Selection, await_new_selection, await_new_targets, close,
+    correct_event, find_filtered_requests_to, find_requests_to,
 };
 pub use state::{
     Check, CommitChecks, Coverage, EventFields, FILES_PIPELINE, Head, Place, ShownStatus, Suite,

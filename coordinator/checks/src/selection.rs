@@ -115,6 +115,36 @@ pub async fn await_new_targets<S: Store>(store: &S, requests: &[Event]) -> Resul
     Ok(())
 }
 
+/// Returns the open pull requests to a branch for which path filters have skipped a check.
+pub async fn find_filtered_requests_to<S: Store>(
+    store: &S,
+    branch: &str,
+) -> Result<Vec<Event>, S::Error> {
+    let mut filtered = Vec::new();
+    for request in find_requests_to(store, branch).await? {
+        let (checks, _) = read_commit(store, &request.commit).await?;
+        let mut own = checks.suite_of(&request).into_iter().flat_map(|suite| suite.checks.values());
+        if own.any(|check| check.verdict.is_skipped) {
+            filtered.push(request);
+        }
+    }
+    Ok(filtered)
+}
+
+/// Makes pull requests pending until a comparison has selected their checks again. Their runs stay valid.
+pub async fn await_new_selection<S: Store>(store: &S, requests: &[Event]) -> Result<(), S::Error> {
+    for request in requests {
+        let change = |checks: &mut CommitChecks| {
+            let suite = checks.suite_of_mut(request);
+            if let Some(suite) = suite.filter(|suite| suite.coverage == Coverage::Complete) {
+                suite.coverage = Coverage::Partial;
+            }
+        };
+        update_commit(store, &request.commit, change).await?;
+    }
+    Ok(())
+}
+
 /// Records that a commit is no longer the head of an event's source.
 async fn retire<S: Store>(store: &S, event: &Event, commit: &str) -> Result<(), S::Error> {
     let change = |checks: &mut CommitChecks| {

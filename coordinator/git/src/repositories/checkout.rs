@@ -511,9 +511,24 @@ impl Checkout {
             return Err(git_error(&self.git, &output));
         }
         // Some servers send only the commits to which a ref points, with their history.
-        self.try_run(&self.refetch_args(FETCH_DEPTHS[0])).await?;
-        let history = self.run_required(&["rev-list", &self.commit]).await?;
-        Ok(history.lines().any(|ancestor| ancestor == commit))
+        self.descends_from(commit).await
+    }
+
+    /// Returns whether the latest 2,000 generations of the commit's history contain another commit.
+    pub async fn descends_from(&self, ancestor: &str) -> Result<bool, StepError> {
+        let has_ancestor = |line: &str| line.strip_prefix("parent ") == Some(ancestor);
+        let object = self.run_required(&["cat-file", "commit", &self.commit]).await?;
+        if object.lines().take_while(|line| !line.is_empty()).any(has_ancestor) {
+            return Ok(true);
+        }
+        for depth in &FETCH_DEPTHS[..2] {
+            self.try_run(&self.refetch_args(depth)).await?;
+            let history = self.run_required(&["rev-list", &self.commit]).await?;
+            if history.lines().any(|commit| commit == ancestor) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Returns the commit at which a new branch leaves the default branch, or `None` if the new

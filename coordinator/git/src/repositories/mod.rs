@@ -52,6 +52,7 @@ mod pull_request_text;
 mod registration;
 mod remote_refs;
 mod reviews;
+mod rewritten_targets;
 mod run_metadata;
 mod run_repository;
 mod run_verdicts;

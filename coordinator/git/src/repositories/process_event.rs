@@ -27,6 +27,7 @@ use super::forge_requests::fetch_request;
 use super::outcome::DeliveryOutcome;
 use super::registration::ARRIVED_BEFORE_MOVE;
 use super::reviews::create_held_status;
+use super::rewritten_targets::recheck_requests_to;
 use super::source_head::SourceHead;
 use super::start_errors::FailedEvent;
 use super::start_runs::{FetchedEvent, NO_PIPELINE_FILES};
@@ -166,6 +167,7 @@ impl RepositoryWorker {
         let fetched =
             FetchedEvent { repository, delivery, event, checkout, main_branch, latest_at, current };
         if self.apply_admission(fetched, admission, &history, outcome).await? {
+            recheck_requests_to(store, event, checkout).await?;
             self.store_checks(store, fetched, outcome).await?;
         }
         Ok(())

@@ -193,6 +193,28 @@ async fn play(seed: u64) {
         }
     }
     settle().await;
+
+    // The main branch loses a change of `api/`, which a green pull request would bring back.
+    let earlier = forge().branches["main"].clone();
+    let index = {
+        let mut gitea = forge();
+        gitea.commit("main", "main", FILES[0]);
+        gitea.commit("main", "late", FILES[1]);
+        gitea.requests.push(Request {
+            branch: "late".into(),
+            target: "main".into(),
+            is_open: true,
+        });
+        gitea.requests.len() - 1
+    };
+    forge().announce(index);
+    settle().await;
+    forge().push("main", earlier);
+    wait_until("the failure of the pull request", async || {
+        let gitea = forge();
+        (gitea.summary(&gitea.requests[index]) == Some("failure")).then_some(())
+    })
+    .await;
     leader.stop();
 }
 
