@@ -221,6 +221,9 @@ pub struct Check {
     pub keep: Option<u32>,
     /// The help to show if the run of a fork lacks a Secret.
     pub secret_help: String,
+    /// Whether the check was skipped by a path filter with a pattern that matches no file.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_doubtful_filter: bool,
 }
 
 /// The content of a commit status.

@@ -198,10 +198,13 @@ pub(crate) fn summarize_suites(suites: &[&Suite]) -> Verdict {
         );
     }
     let skipped = checks().filter(|(.., check)| check.verdict.is_skipped).count();
-    let text = match (checks().count() - skipped, skipped) {
+    let mut text = match (checks().count() - skipped, skipped) {
         (passed, 0) => format!("{passed} passed"),
         (passed, _) => format!("{passed} passed, {skipped} skipped by path filters"),
     };
+    if let Some((_, name, _)) = checks().find(|(.., check)| check.has_doubtful_filter) {
+        text = format!("{text}; warning: a pattern in the filter of {name} matches no file");
+    }
     Verdict::new(CommitState::Succeeded, &text)
 }
 

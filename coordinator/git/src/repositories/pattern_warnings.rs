@@ -109,6 +109,11 @@ impl PatternWarnings {
         checks.take(MAX_LISTED_WARNINGS).collect()
     }
 
+    /// Returns whether a run has a warning.
+    pub fn concern(&self, run: &str) -> bool {
+        self.0.contains_key(run)
+    }
+
     /// Returns the description of the status of a skipped run.
     pub fn describe_skip(&self, run: &str) -> String {
         match self.0.get(run).and_then(|messages| messages.first()) {

@@ -379,7 +379,8 @@ fn add_checks_without_runs(
         return;
     }
     for name in selection.skipped.iter().take(MAX_SKIPPED_STATUSES) {
-        outcome.selection.add(name, Verdict::skipped(&warnings.describe_skip(name)));
+        let check = outcome.selection.add(name, Verdict::skipped(&warnings.describe_skip(name)));
+        check.has_doubtful_filter = warnings.concern(name);
     }
     let (errors, unmatched): (Vec<_>, Vec<_>) =
         selection.findings.iter().partition(|found| found.failed);
