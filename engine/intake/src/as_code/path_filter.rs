@@ -177,7 +177,7 @@ fn remove_quotes(text: &str) -> &str {
 /// Converts a pattern to the form in which Git lists paths. A leading `../` leads from `.tekton/` to
 /// the top directory. The result is empty for the top directory itself.
 fn normalize(pattern: &str) -> String {
-    let pattern = replace_windows_separators(pattern);
+    let pattern = normalize_alternatives(&replace_windows_separators(pattern));
     let mut names = Vec::new();
     for name in pattern.split('/') {
         match name {
@@ -190,6 +190,19 @@ fn normalize(pattern: &str) -> String {
         names.push("**");
     }
     names.join("/")
+}
+
+/// Normalizes each alternative of a pattern such as `{./api,web/}`, which begins with a simple group.
+fn normalize_alternatives(pattern: &str) -> String {
+    let group = pattern.strip_prefix('{').and_then(|rest| rest.split_once('}'));
+    let Some((inside, rest)) = group.filter(|(inside, _)| !inside.contains(['{', '\\'])) else {
+        return pattern.to_owned();
+    };
+    let normalize_one = |alternative: &str| {
+        let path = alternative.trim_start_matches("./").trim_start_matches('/');
+        if rest.is_empty() && path.ends_with('/') { format!("{path}**") } else { path.to_owned() }
+    };
+    format!("{{{}}}{rest}", inside.split(',').map(normalize_one).collect::<Vec<_>>().join(","))
 }
 
 /// Replaces each backslash with `/`, unless it escapes punctuation such as `[`.
@@ -235,7 +248,8 @@ mod tests {
     #[test]
     fn all_spellings_of_a_directory_match_its_files_and_no_others() {
         let spellings = r#"api api/ api/** ./api ./api/ ./api/** /api /api/** ../api/** api//**
-            api/./** web/../api/** api/**/ api/**/*.sh api\** .\api\ 'api/**' "api/" {api,lib}"#;
+            api/./** web/../api/** api/**/ api/**/*.sh api\** .\api\ 'api/**' "api/" {api,lib}
+            {api/,lib/} {./api,./lib}/**"#;
         for spelling in spellings.split_whitespace() {
             for name in [WANTED_PATHS, IGNORED_PATHS] {
                 let (inside, outside) =
