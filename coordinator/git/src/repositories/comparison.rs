@@ -96,7 +96,7 @@ impl RepositoryWorker {
         Ok(deliveries.iter().any(|delivery| !delivery.is_from_comparison()))
     }
 
-    /// Returns the open pull requests and the ETag of their first page. Returns `None` if the forge
+    /// Returns the open pull requests and the ETag of their only page. Returns `None` if the forge
     /// does not list them, or if that page still has the ETag `known`.
     async fn fetch_open_requests(
         &self,
@@ -130,7 +130,8 @@ impl RepositoryWorker {
             list.open.extend(
                 requests.filter(|request| request.is_open && request.event.number.is_some()),
             );
-            etag = etag.or_else(|| response.header("etag").map(str::to_owned));
+            // The first page does not show that a pull request on a later one was closed.
+            etag = response.header("etag").filter(|_| page == 1).map(str::to_owned);
             list.is_complete =
                 !response.header("link").is_some_and(|links| links.contains("\"next\""));
             if list.is_complete {
