@@ -261,6 +261,10 @@ impl Api {
         let workspaces = request.workspaces.into_iter().map(|it| (it.name, it.source)).collect();
         let (by, _) = context.caller.name_and_roles();
         let has_newer_commit = self.has_newer_commit(run, &context).await?;
+        if request.from_failed && self.may_keep_approval(run, &context).await? {
+            let hint = "rerun it without --from-failed, so that it asks for a new approval";
+            self.git.check_tag_of(run, hint).await?;
+        }
         let again = RerunOptions {
             from_failed: request.from_failed,
             workspaces,
@@ -312,7 +316,8 @@ impl Api {
         let check = move || node.check_decision_counts(run, &checked.task, &checked.decision);
         self.before_deadline(&context, blocking(check)).await?;
         if checks_tag {
-            self.git.check_tag_of(run).await?;
+            let hint = "reject the run, or approve it anyway with --accept-moved-tag";
+            self.git.check_tag_of(run, hint).await?;
         }
         self.perform(decide, &context).await?;
         self.find_run(run).await
@@ -443,7 +448,7 @@ impl Api {
     }
 
     /// Reads a run without waiting for a quorum, so that the result may be slightly outdated.
-    async fn find_run(&self, run: RunId) -> Result<Run> {
+    pub(crate) async fn find_run(&self, run: RunId) -> Result<Run> {
         let node = self.node.clone();
         blocking(move || node.get_run(run)?.ok_or_else(|| Fault::no_such_run(run))).await
     }

@@ -397,6 +397,8 @@ fn only_an_approved_tag_gets_the_protected_secret(company: &Company) {
     let refusal = company.fleet.ask(&["runs", "approve", &run]).stderr;
     assert!(refusal.contains("the tag was deleted"), "{refusal}");
     company.fleet.ask(&["runs", "approve", &run, "--accept-moved-tag"]).expect(0);
+    let refusal = company.fleet.ask(&["runs", "rerun", &run, "--from-failed"]).stderr;
+    assert!(refusal.contains("asks for a new approval"), "{refusal}");
 }
 
 fn missing_scopes_of_a_token_are_reported(company: &Company) {

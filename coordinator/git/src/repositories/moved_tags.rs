@@ -6,16 +6,15 @@ use tenon_engine::RunId;
 use tenon_fault::{Fault, Result, codes};
 use tenon_service::{ReadState as _, blocking};
 
-use super::CheckRecords;
 use crate::GitService;
 
-/// How long an approval waits for the Git server, before it relies on the stored state.
+/// How long an approval waits for the Git server.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl GitService {
     /// Fails if a run was started for a tag that has since moved or been deleted. The Git server is
     /// asked, because the webhook of that change may be lost.
-    pub async fn check_tag_of(&self, run: RunId) -> Result<()> {
+    pub async fn check_tag_of(&self, run: RunId, hint: &str) -> Result<()> {
         let handle = self.clone();
         let origin = blocking(move || handle.state()?.run_origin(run)).await?;
         let Some(tag) = origin.git_ref.strip_prefix("refs/tags/") else { return Ok(()) };
@@ -27,17 +26,11 @@ impl GitService {
             Ok(Ok(Some(commit))) => format!("the tag has moved to commit {commit:.7}"),
             Ok(Ok(None)) => "the tag was deleted".to_owned(),
             Ok(Err(_)) | Err(_) => {
-                let (handle, name) = (self.clone(), origin.git_ref.clone());
-                let read = move || CheckRecords(&handle).read_head(&repository.name, &name);
-                if blocking(read).await?.is_some_and(|head| head.event.commit == origin.commit) {
-                    return Ok(());
-                }
-                "the tag may have moved, and the Git server does not answer".to_owned()
+                "the Git server does not say whether the tag has moved".to_owned()
             }
         };
         let message =
             format!("the run is for tag {tag} at commit {:.7}, but {change}", origin.commit);
-        Err(Fault::new(codes::CONFLICT_TAG_MOVED, message)
-            .hint("reject the run, or approve it anyway with --accept-moved-tag"))
+        Err(Fault::new(codes::CONFLICT_TAG_MOVED, message).hint(hint))
     }
 }

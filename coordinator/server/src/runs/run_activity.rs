@@ -4,6 +4,7 @@
 use tenon_engine::RunId;
 use tenon_fault::Result;
 use tenon_git::repositories::parse_decision;
+use tenon_node::Handle;
 use tenon_proto::control::v1::{GetRunActivityRequest, RunActivity, RunDecision, SubscribeRequest};
 use tenon_query::fields;
 
@@ -31,6 +32,21 @@ impl Api {
             activity.decisions.extend(self.read_task_decisions(run, names, &context).await?);
         }
         Ok(activity)
+    }
+
+    /// Returns whether a rerun of only the failed tasks may skip an Approval task. If the run is itself
+    /// such a rerun, its objects lack the tasks that it has kept.
+    pub(crate) async fn may_keep_approval(
+        &self,
+        run: RunId,
+        context: &RequestContext,
+    ) -> Result<bool> {
+        let found = self.find_run(run).await?;
+        if !found.origin.is_some_and(|origin| origin.git_ref.starts_with("refs/tags/")) {
+            return Ok(false);
+        }
+        let read = move |node: &Handle| Ok(Some(!find_approvals(node, run)?.is_empty()));
+        Ok(found.rerun_of.is_some() || self.read(context, run, read).await?)
     }
 
     /// Reads the answers from the logs of a run's Approval tasks. `approvals` contains the names of
