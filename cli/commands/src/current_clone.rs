@@ -95,6 +95,20 @@ impl CurrentClone {
         self.has_output(&["for-each-ref", "--count=1", &format!("--contains={commit}"), &refs])
     }
 
+    /// Returns the name that the current branch has on its remote.
+    pub fn upstream(&self) -> Option<String> {
+        let name = self.git.setting(&format!("branch.{}.merge", self.branch.as_ref()?))?;
+        name.strip_prefix("refs/heads/").map(str::to_owned)
+    }
+
+    /// Returns whether Git does not record the pushes of the current branch, as in a shallow clone.
+    pub fn has_untracked_upstream(&self) -> bool {
+        let Some(branch) = self.branch.as_ref().filter(|_| self.upstream().is_some()) else {
+            return false;
+        };
+        !self.has_output(&["for-each-ref", "--format=%(upstream)", &format!("refs/heads/{branch}")])
+    }
+
     pub fn is_ancestor(&self, commit: &str, descendant: &str) -> bool {
         self.git.read_history(&["merge-base", "--is-ancestor", "--", commit, descendant]).is_some()
     }

@@ -151,8 +151,32 @@ impl<'a> Lookup<'a> {
                     self.describe_unchecked(commit, "The cluster has not seen this commit");
                 Ok(Report { verdict, is_unseen: true, ..Report::default() })
             }
-            (verdict, _) => Ok(Report { verdict: verdict?, ..Report::default() }),
+            (verdict, _) => self.check_for_unseen_push(verdict?).await,
         }
+    }
+
+    /// Replaces the verdict of a named pull request or branch, if this clone has pushed a newer commit.
+    async fn check_for_unseen_push(&self, verdict: Verdict) -> Result<Report, Failure> {
+        if let Some(clone) = self.clone.filter(|_| self.is_current_branch(&verdict))
+            && let Some(head) = clone.resolve("HEAD").filter(|head| *head != verdict.commit)
+        {
+            let report = self.compare_with_head(clone, &head).await?;
+            if report.is_unseen {
+                return Ok(report);
+            }
+        }
+        Ok(Report { verdict, ..Report::default() })
+    }
+
+    /// Returns whether the user has named the current branch, or its open pull request.
+    fn is_current_branch(&self, verdict: &Verdict) -> bool {
+        let request = verdict.pull_request.as_ref().filter(|request| request.is_open);
+        let branch = match &self.subject {
+            Subject::PullRequest(_) => request.map(|request| &request.source_branch),
+            Subject::Branch(name) => Some(name),
+            Subject::Head(_) | Subject::Commit(_) => None,
+        };
+        branch.is_some() && branch == self.clone.and_then(|clone| clone.branch.as_ref())
     }
 
     /// Returns the verdict that the cluster has for the subject, even if it is for another commit than
@@ -164,17 +188,11 @@ impl<'a> Lookup<'a> {
     /// Adds the remarks about the clone that do not affect the result.
     pub fn add_local_state(&self, report: &mut Report) {
         let Some(clone) = self.clone else { return };
-        let Verdict { commit, pull_request, .. } = &report.verdict;
+        let commit = &report.verdict.commit;
         if let Some(checkout) = &mut report.checkout {
             checkout.has_uncommitted_changes = clone.has_changes_since(commit);
         }
-        let branch = match &self.subject {
-            Subject::PullRequest(_) => pull_request.as_ref().map(|request| &request.source_branch),
-            Subject::Branch(name) => Some(name),
-            Subject::Head(_) | Subject::Commit(_) => None,
-        };
-        report.differs_from_head = branch.is_some()
-            && branch == clone.branch.as_ref()
+        report.differs_from_head = self.is_current_branch(&report.verdict)
             && clone.resolve("HEAD").as_ref() != Some(commit);
     }
 
@@ -233,12 +251,18 @@ impl<'a> Lookup<'a> {
             }
             latest => latest,
         };
+        if let Some(verdict) = self.read_upstream(clone, head).await? {
+            let checkout = Some(checkout(HeadState::Current, None));
+            return Ok(Report { verdict, checkout, ..Report::default() });
+        }
         let (state, text) = match &latest {
             Some(latest) if self.has_replaced(clone, latest, head).await? => (
                 HeadState::Outdated,
                 "HEAD is no longer the latest commit of the branch; run git pull",
             ),
-            _ if clone.is_pushed(head, latest.as_ref().and(clone.branch.as_deref())) => {
+            _ if clone.is_pushed(head, latest.as_ref().and(clone.branch.as_deref()))
+                || clone.has_untracked_upstream() =>
+            {
                 (HeadState::NotSeen, "The cluster has not seen the push of this commit yet")
             }
             _ => (HeadState::NotPushed, "This commit is not pushed; run git push"),
@@ -252,6 +276,20 @@ impl<'a> Lookup<'a> {
             is_unseen: state == HeadState::NotSeen,
             differs_from_head: false,
         })
+    }
+
+    /// Returns the verdict of `head` if the current branch was pushed only under another name.
+    async fn read_upstream(
+        &self,
+        clone: &CurrentClone,
+        head: &str,
+    ) -> Result<Option<Verdict>, Failure> {
+        let upstream = clone.upstream().filter(|name| Some(name) != clone.branch.as_ref());
+        let Some(upstream) = upstream.filter(|_| !clone.is_pushed(head, clone.branch.as_deref()))
+        else {
+            return Ok(None);
+        };
+        Ok(if_known(self.request_branch(&upstream).await)?.filter(|verdict| verdict.commit == head))
     }
 
     /// Returns whether the commit of a verdict was pushed to the current branch after `head`.
