@@ -43,15 +43,17 @@ pub fn select_server(cli: &Cli, state_dir: &Path) -> Result<Option<String>, Fail
     )))
 }
 
-/// Tells a person who is signed in that `tenon runs list` does not show the runs of the cluster.
+/// Tells a person who is signed in that a command does not show the runs of the cluster.
 fn note_local_list(command: &Command) {
-    if let Command::Runs(runs) = command
-        && matches!(&runs.command, RunsCommand::List(args) if args.output == Output::Pretty)
-        && let Ok([server]) = saved_servers().as_deref()
-    {
-        terminal::note(&format!(
-            "listing the runs of this machine; for the cluster: --server {server}"
-        ));
+    let activity = match command {
+        Command::Runs(runs) if matches!(&runs.command, RunsCommand::List(args) if args.output == Output::Pretty) => {
+            "listing the runs"
+        }
+        Command::Logs(args) if args.failed && args.run == "latest" => "reading the latest run",
+        _ => return,
+    };
+    if let Ok([server]) = saved_servers().as_deref() {
+        terminal::note(&format!("{activity} of this machine; for the cluster: --server {server}"));
     }
 }
 
@@ -64,7 +66,9 @@ fn needs_cluster(command: &Command, state_dir: &Path) -> bool {
             RunsCommand::Reproduce(_) | RunsCommand::Release(_) => true,
             other => matches!(named_runs(other), runs @ [_, ..] if runs.iter().all(is_remote)),
         },
-        Command::Logs(args) => is_remote(&args.run),
+        Command::Logs(args) => {
+            is_remote(&args.run) || args.failed && args.run == "latest" && has_no_runs(state_dir)
+        }
         Command::Shell(args) => is_remote(&args.run),
         Command::Events(args) => args.run.as_ref().is_some_and(is_remote),
         Command::Artifacts(args) => match &args.command {
@@ -132,6 +136,10 @@ fn named_runs(command: &RunsCommand) -> &[String] {
         RunsCommand::Remove(args) => &args.runs,
         RunsCommand::List(_) | RunsCommand::Prune(_) | RunsCommand::Restore(_) => &[],
     }
+}
+
+fn has_no_runs(state_dir: &Path) -> bool {
+    matches!(Store::new(state_dir).find("latest"), Err(Error::NotFound(_) | Error::Empty(_)))
 }
 
 /// Returns whether only a cluster can have this run. Short IDs and the names of objects stay local,
