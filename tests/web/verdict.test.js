@@ -21,9 +21,12 @@ const hookHeaders = (kind) => ({ 'x-gitlab-event': kind, 'x-gitlab-token': WEBHO
 const sendHook = (kind, event) => postJson('/v1/hooks/shop', event, hookHeaders(kind));
 
 function git(...args) {
-  const options = { cwd: path.join(world.dir, 'shop'), env: { ...process.env, GIT_CONFIG_GLOBAL: '/dev/null' }, encoding: 'utf8' };
+  const options = { cwd: path.join(world.dir, 'clone'), env: { ...process.env, GIT_CONFIG_GLOBAL: '/dev/null' }, encoding: 'utf8' };
   return execFileSync('git', ['-c', 'user.name=Ann', '-c', 'user.email=ann@test', ...args], options).trim();
 }
+
+/** The cluster reads a bare repository, because a checkout in the clone would change its main branch. */
+const pushAll = () => git('push', '--quiet', '--mirror', '../shop');
 
 /** Returns the annotations of a trigger. */
 function trigger(events, branch, paths) {
@@ -34,10 +37,11 @@ function trigger(events, branch, paths) {
 /** Commits files to a branch, which starts at the main branch if it is new. Returns the ID of the commit. */
 function commitFiles(branch, title, files = {}) {
   git('checkout', '--quiet', ...(git('branch', '--list', branch) ? [] : ['-b']), branch);
-  for (const [name, text] of Object.entries(files)) writeFileSync(path.join(world.dir, 'shop', name), text);
+  for (const [name, text] of Object.entries(files)) writeFileSync(path.join(world.dir, 'clone', name), text);
   git('add', '--all');
   git('commit', '--quiet', '--allow-empty', `--message=${title}`);
   git('checkout', '--quiet', 'main');
+  pushAll();
   return git('rev-parse', branch);
 }
 
@@ -55,9 +59,11 @@ const reportPullRequest = (...args) => sendHook('Merge Request Hook', pullReques
 
 before(async () => {
   world = await World.start();
-  mkdirSync(path.join(world.dir, 'shop/.tekton'), { recursive: true });
+  mkdirSync(path.join(world.dir, 'clone/.tekton'), { recursive: true });
   git('init', '--quiet', '--initial-branch=main');
+  git('init', '--quiet', '--initial-branch=main', '--bare', '../shop');
   git('commit', '--quiet', '--allow-empty', '--message=Begin');
+  pushAll();
   await postJson('/v1/repositories', { url: `file://${world.dir}/shop`, namespace: 'web', forge: 'git', secret: WEBHOOK_SECRET, poll: '0' });
   commitFiles('main', 'Add pipelines', {
     ...ciFile('true'),
@@ -128,6 +134,7 @@ describe('the verdict', { concurrency: false }, () => {
     const page = await world.open('/');
     await page.getByRole('link', { name: /^Passing shop/ }).waitFor();
     git('tag', 'v1');
+    pushAll();
     await reportPush('refs/tags/v1');
     const inbox = await world.open('/inbox', { width: 360, expected: [/status of 409/] });
     const card = inbox.getByRole('listitem').filter({ hasText: 'shop/release #1' });
@@ -136,6 +143,7 @@ describe('the verdict', { concurrency: false }, () => {
     commitFiles('main', 'Reword [skip ci]');
     await reportPush('refs/heads/main');
     git('tag', '--force', 'v1');
+    pushAll();
     await reportPush('refs/tags/v1');
     await page.getByRole('link', { name: /^Not checked shop.*\[skip ci\]/ }).waitFor();
 
