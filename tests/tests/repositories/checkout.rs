@@ -80,6 +80,8 @@ fn the_files_from_init_test_the_working_directory_here_and_the_commit_after_a_pu
     app.commit("main", &[("version.txt", "later")], "Change it");
     let delivery = app.tells("push", &app.push("main", NO_COMMIT, &pushed));
     assert_log(&world, &wait_for_run(&world, "app", &delivery), "succeeded", "testing pushed");
+    // No webhook has reported the second push, so its files count for the next one.
+    assert_eq!(app.pushed("main", &[("README.md", "Read it")]).len(), 1);
     assert!(app.pushed("main", &[("README.md", "Read me")]).is_empty());
 
     // The path filter sees all commits of a new branch.

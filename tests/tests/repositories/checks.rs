@@ -49,7 +49,7 @@ fn a_new_base_starts_checks_that_the_button_repeats(world: &World, repository: &
     assert!(
         repository.requested_as("opened", &repository.request(1, "parent", &["e2e"])).is_empty()
     );
-    wait_for(repository, &commit, "all checks", "pending");
+    wait_for(repository, &commit, "all checks (parent)", "pending");
 
     let edit = json!({"action": "edited", "changes": {"base": {"ref": {"from": "parent"}}},
         "pull_request": repository.request(1, "main", &["e2e"]), "repository": repository.described(),
@@ -182,7 +182,7 @@ fn a_deleted_base_selects_the_checks_again(world: &World) {
     );
     let commit = repository.commit("topic-5", &[("a", "1")], "Change it");
     repository.requested_as("opened", &repository.request(5, "parent", &[]));
-    wait_for(&repository, &commit, "all checks", "success");
+    wait_for(&repository, &commit, "all checks (parent)", "success");
 
     world.knows(
         "/api/v3/repos/o/stack/pulls",

@@ -297,9 +297,10 @@ fn a_push_and_a_tag_become_green(company: &Company) {
     company.wait_for(&commit, RELEASE, "success");
     let tested = company.fleet.ask(&["repos", "test", "app"]).expect(0).stdout;
     assert!(tested.contains("has delivered events"), "{tested}");
-    // Only the loopback address of this Gitea causes a warning.
+    // Only the loopback address of this Gitea, and the filter for the missing docs, cause warnings.
     assert!(tested.contains("clone     unknown"), "{tested}");
-    assert_eq!(tested.matches(" unknown  ").count(), 1, "{tested}");
+    assert!(tested.contains("\"docs/**\" matches no file"), "{tested}");
+    assert_eq!(tested.matches(" unknown  ").count(), 2, "{tested}");
 }
 
 fn a_member_repeats_a_red_run_and_merges(company: &Company) {

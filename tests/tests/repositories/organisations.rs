@@ -210,10 +210,16 @@ fn only_the_checkout_can_use_the_token_of_the_connection(company: &Company) {
     company.wait_for_success("new", &company.push("new"));
 
     company.add_submodule("notes");
-    let status = company.wait_for_status("new", &company.push("new"));
-    let link = status["statuses"][0]["target_url"].as_str().unwrap();
+    let (commit, mut link) = (company.push("new"), String::new());
+    wait_until("the status of the run", || {
+        let combined = company.wait_for_status("new", &commit);
+        let statuses = combined["statuses"].as_array().unwrap().iter();
+        let mut links = statuses.filter_map(|status| status["target_url"].as_str());
+        link = links.find(|link| link.contains("/runs/")).unwrap_or_default().to_owned();
+        !link.is_empty()
+    });
     let log = company.tenon(&format!("logs {}", link.rsplit('/').next().unwrap())).stdout;
-    assert!(log.contains("the submodule notes") && log.contains("--share"), "{status}: {log}");
+    assert!(log.contains("the submodule notes") && log.contains("--share"), "{link}: {log}");
 }
 
 fn an_operator_gives_runs_their_own_token(company: &Company) {

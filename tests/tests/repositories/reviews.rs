@@ -70,6 +70,7 @@ fn wait_for_status(world: &World, commit: &str, description: &str) -> String {
         let requests = world.forge.asked().into_iter().filter(|it| it.path.ends_with(commit));
         link = requests
             .filter_map(|it| serde_json::from_slice::<Value>(&it.body).ok())
+            .filter(|body| body["context"] != "Pipelines as Code CI / all checks")
             .find(|body| body["description"].as_str().is_some_and(|it| it.contains(description)))
             .and_then(|body| body["target_url"].as_str().map(str::to_owned));
         link.is_some()
