@@ -71,7 +71,7 @@ pub struct Overview<'a> {
     pub checks: Vec<CheckOverview<'a>>,
 }
 
-/// One check in an [`Overview`].
+/// The state of one check of a commit, with the pull request, branch or tag that has selected it.
 #[derive(Debug)]
 pub struct CheckOverview<'a> {
     pub name: &'a str,

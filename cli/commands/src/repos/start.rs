@@ -53,7 +53,7 @@ pub fn print_started_run(run: &Run, output: Output) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Tells the user the name of a new run, in the command that follows it.
+/// Prints the command with which the user can follow the log of a new run.
 pub fn print_follow_hint(run: &Run) {
     terminal::note(&format!("follow the run with `tenon logs --follow {}`", run.argument()));
 }

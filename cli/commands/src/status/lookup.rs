@@ -39,7 +39,7 @@ pub struct Checkout {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub branch: Option<String>,
     pub head: HeadState,
-    /// The commit that the cluster knows as the latest of the branch, if it is not `HEAD`.
+    /// The latest commit of the branch according to the cluster. `None` if it is `HEAD` or unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster_commit: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]

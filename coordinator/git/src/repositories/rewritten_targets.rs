@@ -1,4 +1,4 @@
-//! Repeats the path filters of pull requests after a force push to their target.
+//! Applies the path filters of pull requests again after a force push to their target branch.
 //!
 //! If the target loses a commit that a pull request contains, merging the pull request would bring that
 //! commit's changes back. Its path filters have not seen them.

@@ -69,9 +69,10 @@ impl VerdictReader<'_> {
         Ok(Verdict { checks: Vec::new(), sources: Vec::new(), ..verdict })
     }
 
-    /// Returns the verdict for the last processed commit of the main branch, if it is known. Reads the
-    /// deliveries only while the leader works on that commit, because a request can list hundreds of
-    /// repositories.
+    /// Returns the verdict for the head of the main branch, or `None` if the head is unknown.
+    ///
+    /// A request can list hundreds of repositories. To save work, the waiting deliveries are only read
+    /// if the statuses of the head are not settled yet.
     pub async fn read_main(&mut self, scope: &VerdictScope) -> Result<Option<Verdict>> {
         let (git, repository) = (self.git.clone(), Arc::clone(&scope.repository));
         let find = move || {

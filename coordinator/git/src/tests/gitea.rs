@@ -1,5 +1,5 @@
 //! A model of Gitea with the repository `acme/app`. It serves a real Git repository and the API on
-//! loopback, and notices each moment at which a broken pull request could be merged.
+//! loopback, and records a violation whenever a broken pull request could be merged.
 
 use std::collections::BTreeMap;
 use std::io::Write as _;

@@ -135,7 +135,7 @@ impl PathPattern {
         literal.map_or(Ok(false), |literal| literal.matches_any(std::iter::once(path), meter))
     }
 
-    /// Returns whether the pattern describes one of the paths, regardless of a leading `!`.
+    /// Returns whether the pattern matches one of the paths. A leading `!` is ignored.
     pub fn names_any(&self, paths: &[&str], meter: &Meter) -> Result<bool, LimitExceeded> {
         for pattern in std::iter::once(&self.meant).chain(&self.literal) {
             if pattern.matches_any(paths.iter().copied(), meter)? {

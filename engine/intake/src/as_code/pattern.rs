@@ -36,7 +36,7 @@ pub struct AnnotationPattern {
     prefix: String,
     /// The text with which each match ends.
     suffix: String,
-    /// The suffix and a `/`, if a match of a directory counts for the paths below it.
+    /// `suffix` followed by `/`. Only set if the pattern also matches the paths below a directory.
     directory_suffix: Option<String>,
 }
 
