@@ -142,7 +142,8 @@ impl Agent {
         agent.credentials.set_cluster(Arc::new(move || issuer.create_client()));
         agent.floor.places = self.backend.disk_paths().await;
         let (floor, health) = (agent.floor.clone(), self.backend.health());
-        let options = ServeOptions { floor, health, ..options };
+        let store_waits = agent.store_waits.clone();
+        let options = ServeOptions { floor, health, store_waits, ..options };
         let (access, ending) = (options.access.clone(), shutdown.child_token());
         let (backend, copies) = (self.backend.clone(), workspaces.clone());
         let shells = UserShells::new(backend, copies, access, agent.shells, ending);

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use tenon_task::housekeeping::disk::FreeSpaceLimit;
+use tenon_task::store_waits::StoreWaits;
 use tenon_tekton::pod::HostPermission;
 
 /// The settings of an agent: its name, its capacity for attempts, and its local limits.
@@ -44,6 +45,8 @@ pub struct AgentOptions {
     pub credentials: tenon_task::CredentialSources,
     /// The forwarder for the spans of steps. With `None`, steps get no OTLP endpoint.
     pub span_forwarder: Option<tenon_task::step_spans::SpanForwarder>,
+    /// The attempts that only wait for the store, and therefore need no slot.
+    pub store_waits: StoreWaits,
     /// The metrics that the agent updates.
     pub metrics: crate::AgentMetrics,
 }

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use tenon_client::{Access, Client, Options};
 use tenon_task::health::Health;
 use tenon_task::housekeeping::disk::FreeSpaceLimit;
+use tenon_task::store_waits::StoreWaits;
 
 use crate::members::Coordinators;
 
@@ -21,6 +22,8 @@ pub struct ServeOptions {
     /// The health of the backend that runs the steps. It is sent with each heartbeat, and a change
     /// triggers a heartbeat immediately.
     pub health: Health,
+    /// The attempts that only wait for the store. Their number is sent like the backend's health.
+    pub store_waits: StoreWaits,
     /// The file that stores the ID of the cluster, so that a restarted agent notices if the cluster
     /// was replaced in the meantime.
     pub cluster_file: Option<PathBuf>,

@@ -19,8 +19,6 @@ use tenon_proto::agent::v1::{
     coordinator_message,
 };
 use tenon_task::clock::now_ms;
-use tenon_task::health::Health;
-use tenon_task::housekeeping::disk::FreeSpaceLimit;
 use tenon_task::lease::SentHeartbeats;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior, interval_at, timeout};
@@ -193,13 +191,13 @@ async fn run_session(
     // The first heartbeat is sent directly after the hello message, without waiting for the
     // response.
     let (first, mut hello_said) = (sent_heartbeats.clone(), false);
-    let (floor, health) = (options.floor.clone(), options.health.clone());
+    let reported = options.clone();
     let mut first_due = false;
     let said_goodbye = Arc::new(AtomicBool::new(false));
     let goodbye_flag = said_goodbye.clone();
     let said = futures_util::stream::poll_fn(move |context| {
         if std::mem::take(&mut first_due) {
-            return Poll::Ready(Some(heartbeat(&first, &floor, &health)));
+            return Poll::Ready(Some(heartbeat(&first, &reported)));
         }
         let next = said.poll_recv(context);
         if let Poll::Ready(Some(AgentMessage { message })) = &next
@@ -345,8 +343,8 @@ async fn send_heartbeats(
         outbox.closed().await;
         return ENDED;
     }
-    let ServeOptions { floor, health, .. } = options;
-    let mut changes = health.changes();
+    let mut changes = options.health.changes();
+    let mut store_waits = options.store_waits.changes();
     let mut ticks = interval_at(Instant::now() + every, every);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -354,6 +352,7 @@ async fn send_heartbeats(
             _ = ticks.tick() => {}
             // The sender exists until the agent exits.
             Ok(()) = changes.changed() => {}
+            Ok(()) = store_waits.changed() => {}
         }
         if silence.is_too_long() {
             // If this process was suspended, responses may have arrived that were not processed
@@ -364,22 +363,19 @@ async fn send_heartbeats(
             }
         }
         // The heartbeat is created before the queue has room, so its send time is never too late.
-        if outbox.send(heartbeat(sent_heartbeats, floor, health)).await.is_err() {
+        if outbox.send(heartbeat(sent_heartbeats, options)).await.is_err() {
             return ENDED;
         }
         silence.begins();
     }
 }
 
-fn heartbeat(
-    sent_heartbeats: &SentHeartbeats,
-    floor: &FreeSpaceLimit,
-    health: &Health,
-) -> AgentMessage {
+fn heartbeat(sent_heartbeats: &SentHeartbeats, options: &ServeOptions) -> AgentMessage {
     let heartbeat = Heartbeat {
         output_delay_ms: 0,
-        disk_free_bytes: floor.free(),
-        not_ready_because: health.trouble(),
+        disk_free_bytes: options.floor.free(),
+        not_ready_because: options.health.trouble(),
+        waiting_for_store: options.store_waits.waiting_for_store(),
         number: sent_heartbeats.next(),
     };
     AgentMessage { message: Some(agent_message::Message::Heartbeat(heartbeat)) }

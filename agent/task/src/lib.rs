@@ -45,6 +45,7 @@ pub mod runner;
 pub mod running_attempt;
 pub mod shell;
 pub mod step_spans;
+pub mod store_waits;
 mod task_files;
 pub mod test_reports;
 pub mod transfers;

@@ -32,6 +32,8 @@ pub(super) struct Session {
     /// The number of the latest heartbeat received before the session was confirmed. Its reply is
     /// deferred until confirmation.
     heartbeat: Option<u64>,
+    /// The number of attempts that only wait for the store, according to the latest heartbeat.
+    waiting_for_store: u32,
     pub(super) sent: BTreeMap<RunId, SentMessages>,
 }
 
@@ -88,6 +90,7 @@ impl LeaderDuties {
             terms,
             proposed_state: None,
             heartbeat: None,
+            waiting_for_store: 0,
             sent: BTreeMap::new(),
             hello,
         };
@@ -156,7 +159,8 @@ impl LeaderDuties {
         if is_news {
             session.proposed_state = Some(now.clone());
         }
-        if before != now {
+        let waited = std::mem::replace(&mut session.waiting_for_store, heartbeat.waiting_for_store);
+        if before != now || waited != heartbeat.waiting_for_store {
             let name = session.hello.name.clone();
             self.update_agent(&name, engine, agents);
         }
@@ -237,11 +241,14 @@ impl LeaderDuties {
             _ => session.and_then(|session| find_closed_reason(&session.hello)),
         };
         let images = session.map(|session| session.hello.images.iter().cloned().collect());
+        // The limit keeps unsaved files from piling up on an agent that cannot reach the store.
+        let released_slots =
+            session.map_or(0, |session| session.waiting_for_store.min(offer.slots));
         self.board.set_agent(plan::Agent {
             name: name.to_owned(),
             labels: offer.labels,
             taints: offer.taints.iter().map(|taint| parse_taint(taint)).collect(),
-            slots: offer.slots,
+            slots: offer.slots.saturating_add(released_slots),
             cpu_millis: offer.cpu_millis,
             memory_bytes: offer.memory_bytes,
             used: engine.used().get(name).copied().unwrap_or_default(),
