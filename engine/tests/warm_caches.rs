@@ -9,7 +9,7 @@ use super::sim::*;
 use tenon_engine::artifacts::SavedArtifact;
 use tenon_engine::claims::Files;
 use tenon_engine::directory_cache::{DirectoryCacheStatus, DirectoryCacheUse};
-use tenon_engine::event::{Event, Kind};
+use tenon_engine::event::{Event, Kind, Status};
 use tenon_engine::report::{Ending, Outcome, Report, StepEnd, Transfer, WorkspaceUse};
 use tenon_engine::task_cache::{CacheMode, CacheStatus, CacheUse, InputsUse, Snapshot, TaskLimits};
 use tenon_engine::{AttemptId, Command, RunId, Submission, VerifiedOrigin, Work};
@@ -668,14 +668,34 @@ fn a_task_with_unsaved_files_fails_from_generation_16_on() {
 }
 
 #[test]
+fn an_outage_of_the_store_is_no_failure_from_generation_17_on() {
+    let outage = Some("cannot store a pack: connection refused [blobs/remote]");
+    let too_large = Some("the snapshot exceeds a limit [blobs/too-large]");
+    for (generation, exit_code, problems, status) in [
+        (17, 0, [outage, None], Status::InfraFailed),
+        (17, 0, [None, outage], Status::InfraFailed),
+        (17, 0, [None, too_large], Status::Failed),
+        (17, 1, [outage, outage], Status::Failed),
+        (16, 0, [None, outage], Status::Failed),
+    ] {
+        let run = run_of(vec![annotated("build", json!({}))]);
+        let mut sim = Sim::with_export(with_generation(Some(generation), run));
+        end_with_problems(&mut sim, exit_code, problems);
+        assert_eq!(sim.task_end().status, Some(status), "{generation}, {problems:?}");
+    }
+}
+
+#[test]
 fn unsaved_files_use_up_a_retry() {
-    let mut build = annotated("build", json!({}));
-    build["retries"] = json!(1);
-    let mut sim = Sim::with_export(with_generation(Some(16), run_of(vec![build])));
-    end_with_problems(&mut sim, 0, [Some("the store is full"), None]);
-    end_with_problems(&mut sim, 0, [None, None]);
-    let end = sim.task_end();
-    assert_eq!((end.reason.as_deref(), end.attempt), (Some("Succeeded"), Some(2)));
+    for generation in [16, 17] {
+        let mut build = annotated("build", json!({}));
+        build["retries"] = json!(1);
+        let mut sim = Sim::with_export(with_generation(Some(generation), run_of(vec![build])));
+        end_with_problems(&mut sim, 0, [Some("the store is full [blobs/io]"), None]);
+        end_with_problems(&mut sim, 0, [None, None]);
+        let end = sim.task_end();
+        assert_eq!((end.reason.as_deref(), end.attempt), (Some("Succeeded"), Some(2)));
+    }
 }
 
 #[test]

@@ -338,10 +338,11 @@ fn coordinators_without_room_for_workspaces_leave_them_where_they_are() {
         pipeline(&fleet, specs, ":")
             .replace("- name: make", "- name: make\n      onError: continue")
     };
-    let events = fleet.run(&ignoring_failure("[]"), &["-o", "json"]).expect(5).events();
+    let events = fleet.run(&ignoring_failure("[]"), &["-o", "json"]).expect(3).events();
     assert_eq!(lines(&events, "use"), SEEN);
     let make = ends(&events, "make")[0];
     assert_eq!(make["reason"], "WorkspaceNotSaved");
+    assert_eq!(make["status"], "infrafailed");
     let told = make["workspaces"][0]["message"].as_str().unwrap();
     assert!(told.contains("[overloaded/blobs-full]"), "{told}");
     // A task that must run on another agent waits, and its status gives the reason.

@@ -74,7 +74,7 @@ pub struct Claim {
     /// The total size of the files in the snapshot of a run's claim, if it is known.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) bytes: Option<u64>,
-    /// Whether the snapshot lacks files that the agent of the home cannot read.
+    /// Whether the home has files or owners that its agent cannot pass on in a snapshot.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_partial: bool,
     /// The home to which the claim returns unless the current one gets the files.

@@ -7,9 +7,11 @@ use std::sync::Arc;
 use tenon_tekton::budget::LIMIT_EXCEEDED;
 use tenon_tekton::pod::Plan;
 
+use super::blame::{Cause, Consequence};
+use super::unsaved_files::ARTIFACT_REASON;
 use super::{
-    Attempt, AttemptChange, AttemptPhase, Context, MAX_REPLACEMENTS, REPLACEMENT_BACKOFF_MS,
-    TaskRunOutcome, TaskRunOutcomeKind, TaskRunState, WaitReason, verdict,
+    Attempt, AttemptChange, AttemptPhase, Context, REPLACEMENT_BACKOFF_MS, TaskRunOutcome,
+    TaskRunOutcomeKind, TaskRunState, WaitReason, verdict,
 };
 use crate::claims::AttemptClaims;
 use crate::event::{Kind, Status};
@@ -186,11 +188,11 @@ impl TaskRunState {
             (None, Outcome::Infra { reason, message }) => {
                 return self.handle_infrastructure_failure(ctx, time, &reason, &message);
             }
-            (None, Outcome::Refused { reason, message }) => TaskRunOutcome {
-                kind: TaskRunOutcomeKind::Failed,
-                reason: verdict::refused_reason(&reason).to_owned(),
-                message,
-            },
+            (None, Outcome::Refused { reason, message }) => {
+                let is_unsaved = reason == ARTIFACT_REASON;
+                let cause = if is_unsaved { Cause::UnsavedFiles(&message) } else { Cause::Refusal };
+                cause.outcome(ctx, verdict::refused_reason(&reason), message.clone())
+            }
         };
         self.conclude(ctx, time, verdict)
     }
@@ -202,7 +204,10 @@ impl TaskRunState {
         self.close_steps(ctx, time, Status::Failed, "");
         let verdict = verdict::container_verdict(self);
         let has_succeeded = verdict.kind == TaskRunOutcomeKind::Succeeded;
-        self.missing_results_verdict().filter(|_| has_succeeded).unwrap_or(verdict)
+        if has_succeeded {
+            return self.missing_results_verdict().unwrap_or(verdict);
+        }
+        Cause::Steps.outcome(ctx, &verdict.reason, verdict.message)
     }
 
     /// Returns whether the agent has stopped the attempt because of its timeout. The agent measures
@@ -233,7 +238,7 @@ impl TaskRunState {
     }
 
     /// Handles an infrastructure failure, such as a lost agent. The attempt is assigned to an agent
-    /// again, up to [`MAX_REPLACEMENTS`] times. This does not count as one of the task's `retries`.
+    /// again, up to [`super::MAX_REPLACEMENTS`] times. This does not count as one of the task's `retries`.
     pub(super) fn handle_infrastructure_failure(
         &mut self,
         ctx: &mut Context<'_>,
@@ -241,12 +246,9 @@ impl TaskRunState {
         reason: &str,
         message: &str,
     ) -> AttemptChange {
-        if self.attempt.placement > MAX_REPLACEMENTS {
-            let verdict = TaskRunOutcome {
-                kind: TaskRunOutcomeKind::Infra,
-                reason: reason.to_owned(),
-                message: message.to_owned(),
-            };
+        let cause = Cause::Machine { placement: self.attempt.placement };
+        if cause.consequence() != Consequence::Move {
+            let verdict = cause.outcome(ctx, reason, message.to_owned());
             return self.conclude(ctx, time, verdict);
         }
         self.close_steps_if_announced(ctx, time, Status::InfraFailed, reason);
@@ -369,7 +371,8 @@ impl TaskRunState {
         }
         let budget = usize::try_from(self.object.spec.retries).unwrap_or(0);
         let retriable =
-            matches!(verdict.kind, TaskRunOutcomeKind::Failed | TaskRunOutcomeKind::TimedOut);
+            matches!(verdict.kind, TaskRunOutcomeKind::Failed | TaskRunOutcomeKind::TimedOut)
+                || verdict.kind == TaskRunOutcomeKind::Infra && !verdict.is_loss();
         retriable && !self.is_cancelled_by_spec() && self.retries_status.len() < budget
     }
 

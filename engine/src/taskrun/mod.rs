@@ -5,6 +5,7 @@
 //! `status` is not stored, but computed when it is needed ([`status`]).
 
 mod attempt;
+mod blame;
 mod cache;
 mod claims;
 mod conclude;

@@ -1,11 +1,13 @@
-//! Fails an attempt whose steps have succeeded, but whose artifacts or workspaces were not saved.
+//! Ends an attempt whose steps have succeeded, but whose artifacts or workspaces were not saved.
 
+use super::blame::Cause;
 use super::{Context, TaskRunOutcome, TaskRunOutcomeKind, TaskRunState};
 use crate::artifacts::SavedArtifact;
 use crate::codes;
 use crate::report::{MAX_MESSAGE_BYTES, truncate};
+use crate::work::StopReason;
 
-const ARTIFACT_REASON: &str = "ArtifactNotSaved";
+pub(super) const ARTIFACT_REASON: &str = "ArtifactNotSaved";
 const WORKSPACE_REASON: &str = "WorkspaceNotSaved";
 /// The beginning of the problem that agents of all releases report for an artifact without files.
 /// The agent itself fails the attempt if such an artifact is required.
@@ -50,14 +52,15 @@ impl TaskRunState {
             (None, Some(cause)) => (ARTIFACT_REASON, cause, codes::ARTIFACTS_NOT_SAVED),
             (None, None) => return verdict,
         };
-        TaskRunOutcome {
-            kind: TaskRunOutcomeKind::Failed,
-            reason: reason.to_owned(),
-            message: format!(
-                "{cause}; the steps have succeeded, so fix this problem and repeat the task with \
-                 `tenon runs rerun` [{code}]"
-            ),
+        let is_cancelled = self.attempt.stopping == Some(StopReason::Cancelled);
+        if is_cancelled && ctx.header.has_rules_of_generation_17() {
+            return self.stopped_verdict(StopReason::Cancelled);
         }
+        let message = format!(
+            "{cause}; the steps have succeeded, so fix this problem and repeat the task with \
+             `tenon runs rerun` [{code}]"
+        );
+        Cause::UnsavedFiles(&cause).outcome(ctx, reason, message)
     }
 }
 

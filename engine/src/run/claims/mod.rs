@@ -21,7 +21,7 @@ use super::Run;
 use crate::claims::{Claim, ClaimUse, DirectoryKind, Files, Writer};
 use crate::report::{Outcome, Report, Transfer, WorkspaceUse};
 use crate::shared::{ClaimChange, SharedClaims};
-use crate::taskrun::{AttemptChange, TaskRunOutcomeKind, TaskRunState};
+use crate::taskrun::{AttemptChange, TaskRunOutcome, TaskRunState};
 use crate::{AttemptId, Engine, RunId};
 pub(crate) use dependencies::PossibleWriters;
 pub(super) use merges::StartFiles;
@@ -135,8 +135,7 @@ impl Run {
                     ended.uses.iter().any(|used| used.claim == *name && used.message.is_some());
             }
         }
-        let is_lost =
-            self.task_runs[index].end().is_some_and(|end| end.kind == TaskRunOutcomeKind::Infra);
+        let is_lost = self.task_runs[index].end().is_some_and(TaskRunOutcome::is_loss);
         for (name, start) in ended.layers.iter().filter(|_| ended.counts && !is_lost) {
             let saved = saved_snapshot(&ended.uses, name);
             // A retry can do without the changes of an earlier attempt.
