@@ -181,7 +181,8 @@ fn an_agent_whose_disk_a_workspace_has_filled_ends_the_run_and_takes_the_next() 
         Some(fleet.agent_with("small", &["--disk-floor-mib", "1", "--housekeeping-seconds", "1"]));
     fleet.until_up("small");
 
-    fleet.run(FILLS_WORKSPACE, &[]).expect(5);
+    let filled = fleet.run(FILLS_WORKSPACE, &["-o", "json"]).expect(5).stdout;
+    assert!(filled.contains("has no free space, because the task wrote"), "{filled}");
 
     wait_until("the removal of the workspace", || {
         fs::read_dir(dir.join("runs")).unwrap().next().is_none()
@@ -189,4 +190,31 @@ fn an_agent_whose_disk_a_workspace_has_filled_ends_the_run_and_takes_the_next() 
     fleet.run(RUN, &[]).expect(0);
     fleet.agent = None;
     drop(disk);
+}
+
+#[test]
+fn a_step_that_fails_on_a_disk_that_others_have_filled_moves_to_another_agent() {
+    let fleet = Fleet::start(1);
+    fleet.ask(&["agents", "cordon", "a1"]).expect(0);
+    let dir = fleet.tenon.state_dir().join("agents/small");
+    fs::create_dir_all(&dir).unwrap();
+    let _disk = Tmpfs::on(&dir, "32m");
+    let _small = fleet.agent_with("small", &["--disk-floor-mib", "10"]);
+    fleet.until_up("small");
+    // On a disk of 32 MiB, the step waits until less than 2 MiB are free.
+    let script = "'cd /workspace; echo waiting; while [ `stat -fc %b .` = 8192 -a `stat -fc %a .` -gt 512 ]; \
+        do sleep 0.1; done; head -c 6000000 /dev/zero > app'";
+    let (run, out) = fleet.start_run(&RUN.replace("echo ok", script), &[]);
+    wait_until("the step", || {
+        fs::read_to_string(&out).is_ok_and(|out| out.contains("\"line\":\"waiting"))
+    });
+
+    fleet.ask(&["agents", "uncordon", "a1"]).expect(0);
+    // Tenon's own small files still fit.
+    let free = rustix::fs::statvfs(&dir).map(|disk| disk.f_bavail * disk.f_frsize).unwrap();
+    fs::write(dir.join("filler"), vec![0; usize::try_from(free).unwrap() - (1 << 20)]).unwrap();
+
+    tenon_tests::finish(run).expect(0);
+    let lost = fleet.ask(&["events", "--kind", "task-lost"]).expect(0).events();
+    assert_eq!(lost[0]["reason"], "infra/disk-full");
 }

@@ -256,6 +256,10 @@ impl Containers for DockerContainers<'_> {
         self.backend.visible_files()
     }
 
+    async fn disk_paths(&self) -> Vec<PathBuf> {
+        self.backend.disk_paths().await
+    }
+
     async fn find_user_directories(&self, wanted: Vec<PathBuf>) -> Vec<PathBuf> {
         if self.backend.remote_files.is_none() {
             return Vec::new();

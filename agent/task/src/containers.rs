@@ -71,6 +71,10 @@ pub trait Containers: Send + Sync {
         DefaultEnv::default()
     }
 
+    /// Returns one path on each disk of this machine that the containers write to.
+    fn disk_paths(&self) -> impl Future<Output = Vec<PathBuf>> + Send {
+        ready(vec![self.attempt().options.data_dir.clone()])
+    }
     /// Returns the memory of the machine on which the containers run in bytes, if it is known.
     fn machine_memory(&self) -> Option<u64> {
         pod::machine_memory()

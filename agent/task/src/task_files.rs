@@ -8,6 +8,8 @@ use crate::pod::{Bind, PodDir, PodPlan};
 
 /// The directory in which the steps of a task create its results.
 const RESULTS_DIR: &str = "/tekton/results";
+/// The home directory that the steps of a task share.
+const HOME_DIR: &str = "/tekton/home";
 /// The directory that contains the workspaces of a task, unless the Task specifies another path.
 const WORKSPACES_DIR: &str = "/workspace/";
 
@@ -42,6 +44,18 @@ impl WritableMounts {
         }
         binds.sort_by_key(|bind| std::cmp::Reverse(bind.target.len()));
         WritableMounts { binds, bases, attempt_dir: dir.root().to_owned() }
+    }
+
+    /// Returns the directories on this machine in which steps leave artifacts and test reports.
+    pub fn directories(&self) -> Vec<PathBuf> {
+        let is_for_users = |bind: &&Bind| {
+            !bind.target.starts_with("/tekton/") || [RESULTS_DIR, HOME_DIR].contains(&&*bind.target)
+        };
+        let sources = self.binds.iter().filter(is_for_users).map(|bind| bind.source.clone());
+        let mut directories: Vec<PathBuf> = sources.collect();
+        directories.sort();
+        directories.dedup_by(|inner, outer| inner.starts_with(outer));
+        directories
     }
 
     /// Returns the [`start_time`] of a cached directory, or `None` for another mount.

@@ -11,6 +11,7 @@ use futures_util::stream::{BoxStream, FuturesUnordered, StreamExt as _};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
+use super::full_disk::DiskAtStart;
 use super::shared_containers::backend_indexes;
 use super::{ContainerEvent, Containers, Signal};
 use crate::failure::Failure;
@@ -102,6 +103,7 @@ pub(super) struct ContainerLoop<'a, C> {
     pub sidecars_until: Option<Instant>,
     /// The time at which the latest step has ended, by the clock of the containers.
     pub last_step_end_ms: Option<i64>,
+    pub disk_at_start: DiskAtStart,
 }
 
 /// The result of a background task in a running attempt, such as starting a container.
@@ -184,6 +186,7 @@ impl<'a, C: Containers> ContainerLoop<'a, C> {
             killing: false,
             sidecars_until: None,
             last_step_end_ms: None,
+            disk_at_start: DiskAtStart::measure(&attempt.dir, plan),
         })
     }
 

@@ -8,6 +8,7 @@
 //! ([`Containers::copy_records`]).
 
 mod event_loop;
+mod full_disk;
 pub mod images;
 mod results;
 mod shared_containers;

@@ -3,7 +3,7 @@
 use tenon_entrypoint::frame::{Ended, Ending};
 use tenon_proto::agent::v1::{SidecarStarted, StepStarted, report::What};
 
-use super::event_loop::ContainerLoop;
+use super::event_loop::{ContainerLoop, ContainerState};
 use super::{Containers, Signal};
 use crate::clock::now_ms;
 use crate::failure::Failure;
@@ -145,13 +145,19 @@ impl<C: Containers> ContainerLoop<'_, C> {
         details: ContainerDetails,
         marked: PendingMark,
     ) -> Result<(), Failure> {
-        let backend_index = self.containers[index].backend_index;
+        let ContainerState { backend_index, plan, .. } = self.containers[index];
+        let is_first_failure = ended.ending == Ending::Error && self.attempt.failed.get().is_none();
+        if is_first_failure && !plan.is_sidecar() && !self.stopping && !self.killing {
+            let paths = self.backend.disk_paths().await;
+            let explanation = self.disk_at_start.explain(&plan.name, &paths).await?;
+            ended.message = explanation.unwrap_or(ended.message);
+        }
         if self.members(backend_index).last() == Some(&index) {
             self.backend.mark_as_ended(backend_index);
         }
         let container = &mut self.containers[index];
         container.end_reported = true;
-        let (plan, has_exited) = (container.plan, container.exit.is_some());
+        let has_exited = container.exit.is_some();
         if !plan.is_sidecar() && matches!(ended.ending, Ending::Error | Ending::TimeoutExceeded) {
             self.attempt.failed.get_or_init(|| (index, ended.exit_code));
         }
