@@ -2,6 +2,7 @@
 //! runs, and ends with exactly one final report.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tenon_proto::agent::v1::{
@@ -25,26 +26,25 @@ pub(crate) fn end_report(outcome: ended::Outcome) -> report::What {
 pub(crate) async fn run(
     backend: &dyn Backend,
     workspaces: &Workspaces,
-    slots: &Semaphore,
+    slots: &Arc<Semaphore>,
     run: &RunSpec,
     task: &TaskInvocation,
     sink: &AttemptSink,
     cancel: &Cancel,
 ) {
     sink.chunk_store.get_or_init(|| workspaces.chunk_store());
-    let may_begin = async {
-        // Attempts that follow a Kubernetes cluster need no slot. Otherwise, the observers of runs
-        // could take all slots, and wait for attempts that cannot start.
-        let permit = slots.acquire_many(task.delegated.is_none().into()).await.ok();
-        cancel.lease.wait().await;
-        permit
-    };
-    let permit = tokio::select! {
-        permit = may_begin => permit,
-        () = cancel.stop.cancelled() => None,
+    let wait_for_slot = || {
+        cancel.stop.run_until_cancelled(async {
+            // Attempts that follow a Kubernetes cluster need no slot. Otherwise, the observers of
+            // runs could take all slots, and wait for attempts that cannot start.
+            if task.delegated.is_none() {
+                sink.slot.acquire(slots).await;
+            }
+            cancel.lease.wait().await;
+        })
     };
     let mut used = ClaimsInUse::default();
-    let outcome = if permit.is_none() {
+    let outcome = if wait_for_slot().await.is_none() {
         ended::Outcome::Stopped(Stopped {})
     } else {
         let began = now_ms();
@@ -60,6 +60,8 @@ pub(crate) async fn run(
         match ready {
             Ok(ready) => {
                 used = ready;
+                // The attempt may have given up its slot during a restore. The backend notices a stop.
+                wait_for_slot().await;
                 crate::local_claims::prepare(backend, task, sink).await;
                 if let Some(caches) = &sink.caches {
                     caches.check_backend(sink).await;
@@ -103,14 +105,14 @@ pub(crate) async fn adopt(
     backend: &dyn Backend,
     workspaces: &Workspaces,
     (used, outcome): (ClaimsInUse, Option<ended::Outcome>),
-    slots: &Semaphore,
+    slots: &Arc<Semaphore>,
     marks: &BTreeMap<u32, Mark>,
     sink: &AttemptSink,
     cancel: &Cancel,
 ) {
     sink.chunk_store.get_or_init(|| workspaces.chunk_store());
     // The attempt is already running, so it does not wait for a free slot.
-    let _permit = slots.try_acquire();
+    sink.slot.try_acquire(slots);
     sink.report(now_ms(), report::What::Started(Started {}), None).await;
     if !cancel.kill.is_cancelled()
         && let Err(error) = backend.thaw(&sink.attempt).await

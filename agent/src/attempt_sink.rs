@@ -14,12 +14,14 @@ use tenon_task::clock::now_ms;
 use tenon_task::record::{AttemptMasker, PendingMark};
 use tenon_task::running_attempt::DirectoryCaches;
 use tenon_task::step_spans::SpanForwarder;
+use tenon_task::transfers::Patience;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::AgentOptions;
 use crate::cluster_files::ClusterStore;
 use crate::directory_caches::{AttemptCaches, Saves};
 use crate::preparation::PreparationTimer;
+use crate::slot::Slot;
 
 /// The beginning of the notes that are stored with the run.
 const WARNING_PREFIX: &str = "warning: ";
@@ -50,6 +52,7 @@ pub(crate) struct AttemptSink {
     pub(crate) attempt: AttemptId,
     pub(crate) reports: mpsc::Sender<AttemptMessage>,
     pub(crate) preparing: PreparationTimer,
+    pub(crate) slot: Slot,
     /// The chunk store of the cluster. It is set when the attempt starts or is resumed.
     pub(crate) chunk_store: OnceLock<Option<ClusterStore>>,
     pub(crate) caches: Option<AttemptCaches>,
@@ -71,6 +74,7 @@ impl AttemptSink {
             attempt,
             reports,
             preparing,
+            slot: Slot::default(),
             chunk_store,
             caches: None,
             inputs_use,
@@ -91,10 +95,11 @@ impl AttemptSink {
         self.inputs_use.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Gives the attempt access to ID tokens, external secrets and the tracing backend.
+    /// Gives the attempt access to ID tokens, external secrets, the tracing backend and a slot.
     pub(crate) fn with_services(self, options: &AgentOptions) -> AttemptSink {
         let span_forwarder = options.span_forwarder.clone();
-        AttemptSink { credentials: options.credentials.clone(), span_forwarder, ..self }
+        let slot = Slot::new(options.store_waits.clone());
+        AttemptSink { credentials: options.credentials.clone(), span_forwarder, slot, ..self }
     }
 
     /// Gives the attempt its cached directories.
@@ -183,8 +188,12 @@ impl Sink for AttemptSink {
         self.preparing.pulled(image, since_ms, failed);
     }
 
-    fn chunk_store(&self) -> Option<Arc<dyn ChunkStore>> {
-        self.chunk_store.get()?.as_ref().map(|create| create())
+    fn chunk_store(&self, patience: &Patience) -> Option<Arc<dyn ChunkStore>> {
+        self.chunk_store.get()?.as_ref().map(|create| create(patience))
+    }
+
+    fn release_slot(&self) {
+        self.slot.release_for_store();
     }
 
     fn progress(&self, what: &str, done: u64, total: u64) {

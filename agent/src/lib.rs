@@ -36,6 +36,7 @@ mod own_thread;
 mod preparation;
 mod serve_options;
 mod session;
+mod slot;
 pub mod spool;
 mod user_shells;
 mod workspaces;

@@ -287,3 +287,22 @@ fn no_file_is_lost_if_processes_are_killed_during_transfers_and_garbage_collecti
     cluster.add_agent("a3");
     assert_eq!(cluster.run(&check_on("a3", "check")), intact(&builds));
 }
+
+#[test]
+fn a_task_whose_upload_hangs_lends_its_slot_and_can_be_cancelled() {
+    let mut cluster = Cluster::start(Tenon::host().allowing_its_directory(), &[]);
+    cluster.add_agent_with("single", &["--slots", "1"]);
+    cluster.ask(&["claims", "create", "data"]).expect(0);
+    let upload = cluster.gateway.hold_next(is_pack_upload);
+    let hanging = cluster.start_run(&run_on("single", "hangs", &task("t", &json!({}), "date > f")));
+    let _held = upload.wait();
+
+    let mut other = run_on("single", "other", &task("t", &json!({}), "echo ran"));
+    other["spec"]["workspaces"] = json!([{"name": "w", "emptyDir": {}}]);
+    assert_eq!(cluster.run(&other), ["ran"]);
+    cluster.ask(&["runs", "cancel", "hangs"]).expect(0);
+
+    let cancelled = finish(hanging);
+    assert!(cancelled.stdout.contains("waiting for the store"), "{}", cancelled.stdout);
+    assert_eq!(cancelled.events().last().unwrap()["status"], "cancelled");
+}

@@ -91,6 +91,7 @@ mod tests {
     };
     use tenon_proto::control::v1::Error as ApiError;
     use tenon_proto::status::to_status;
+    use tenon_task::transfers::{Patience, Purpose};
     use tonic::transport::server::{Server, TcpIncoming};
     use tonic::{Request, Response, Status};
 
@@ -160,7 +161,9 @@ mod tests {
         tokio::spawn(server.serve_with_incoming(TcpIncoming::from(listener)));
         let coordinators = Coordinators::new(servers);
         let store =
-            super::super::connect(&ServeOptions { coordinators, ..ServeOptions::default() })();
+            super::super::connect(&ServeOptions { coordinators, ..ServeOptions::default() })(
+                &Patience::new(Purpose::Save, &Default::default()),
+            );
 
         let download = tokio::task::spawn_blocking(move || {
             assert_eq!(store.get(&[STORED]).unwrap().len(), 1);

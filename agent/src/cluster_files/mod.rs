@@ -15,6 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tenon_blobs::{
     ChunkId, ChunkStore, Description, EncodedChunk, Error, Result, SnapshotId, sorted_chunks_of,
 };
+use tenon_task::transfers::Patience;
 
 use crate::serve_options::ServeOptions;
 use object_store::ObjectStoreClient;
@@ -26,14 +27,14 @@ const MAX_RESTARTS: u32 = 2;
 
 /// Creates the store for one transfer. The store remembers the progress, so that a repeated save or
 /// restore continues where it has stopped. Its methods block the thread.
-pub(crate) type ClusterStore = Arc<dyn Fn() -> Arc<dyn ChunkStore> + Send + Sync>;
+pub(crate) type ClusterStore = Arc<dyn Fn(&Patience) -> Arc<dyn ChunkStore> + Send + Sync>;
 
 /// Returns the store of the cluster. It sends its requests on the current Tokio runtime.
 pub(crate) fn connect(options: &ServeOptions) -> ClusterStore {
     let connections = Arc::new(Connections::new(options));
     let object_store = Arc::new(ObjectStoreClient::new());
-    Arc::new(move || {
-        let requests = Requests::new(connections.clone());
+    Arc::new(move |patience| {
+        let requests = Requests::new(connections.clone(), patience.clone());
         Arc::new(Transfer {
             transport: PackTransport { requests, object_store: object_store.clone() },
             selected: Mutex::default(),

@@ -91,13 +91,22 @@ impl PackTransport {
         }
     }
 
+    /// Waits for a direct request to the object store. Fails if the transfer abandons it.
+    fn wait_for_store<T>(&self, action: &str, request: impl Future<Output = T>) -> Result<T> {
+        self.requests.wait_for(request).map_err(|_| Error::Remote {
+            action: action.to_owned(),
+            reason: "the object store did not respond in time".to_owned(),
+        })
+    }
+
     fn read(&self, grant: &Grant, range: Range<u32>) -> Result<Option<Bytes>> {
-        let (store, runtime) = (&self.object_store, &self.requests.connections.runtime);
+        let store = &self.object_store;
         let direct = store.accept_url(&grant.url).map(|url| store.read(url, range.clone()));
-        let problem = match direct.map(|read| runtime.block_on(read)) {
-            Some(Ok(content)) => return Ok(Some(content.into())),
-            other => other.and_then(std::result::Result::err),
-        };
+        let problem =
+            match direct.map(|read| self.wait_for_store("read a pack", read)).transpose()? {
+                Some(Ok(content)) => return Ok(Some(content.into())),
+                other => other.and_then(std::result::Result::err),
+            };
         let (ticket, length) = (Some(grant.ticket.clone()), range.end - range.start);
         let request = ReadPackRequest { ticket, offset: range.start, length };
         let response = self.requests.send("read a pack", &request, async |client, request| {
@@ -111,12 +120,13 @@ impl PackTransport {
     }
 
     fn write(&self, grant: &Grant, content: Bytes) -> Result<()> {
-        let (store, runtime) = (&self.object_store, &self.requests.connections.runtime);
+        let store = &self.object_store;
         let direct = store.accept_url(&grant.url).map(|url| store.write(url, &content));
-        let problem = match direct.map(|write| runtime.block_on(write)) {
-            Some(Ok(())) => return Ok(()),
-            other => other.and_then(std::result::Result::err),
-        };
+        let problem =
+            match direct.map(|write| self.wait_for_store("store a pack", write)).transpose()? {
+                Some(Ok(())) => return Ok(()),
+                other => other.and_then(std::result::Result::err),
+            };
         let request = WritePackRequest { ticket: Some(grant.ticket.clone()), content };
         self.requests.send("store a pack", &request, async |client, request| {
             client.write_pack(request).await

@@ -11,6 +11,7 @@ use tenon_blobs::Error;
 use tenon_client::connect::{connect_for_transfers, random};
 use tenon_client::{Access, Error as ClientError};
 use tenon_proto::agent::v1::blobs_client::BlobsClient;
+use tenon_task::transfers::{Interruption, Patience};
 use tokio::runtime::Handle;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
@@ -34,7 +35,7 @@ pub(super) type Client = BlobsClient<Channel>;
 pub(super) struct Connections {
     coordinators: Coordinators,
     access: Access,
-    pub runtime: Handle,
+    runtime: Handle,
     /// Selects the member at which the next transfer starts.
     next_member: AtomicUsize,
     clients: Mutex<HashMap<String, Client>>,
@@ -125,7 +126,8 @@ impl Connections {
 /// The requests of one transfer. They stay with one coordinator while it works, because it remembers
 /// which snapshot the agent is reading.
 pub(super) struct Requests {
-    pub connections: Arc<Connections>,
+    connections: Arc<Connections>,
+    patience: Patience,
     first_member: usize,
     current: Mutex<Option<String>>,
     timeout_count: Mutex<u32>,
@@ -133,8 +135,9 @@ pub(super) struct Requests {
 }
 
 impl Requests {
-    pub fn new(connections: Arc<Connections>) -> Requests {
+    pub fn new(connections: Arc<Connections>, patience: Patience) -> Requests {
         Requests {
+            patience,
             first_member: connections.next_member.fetch_add(1, Ordering::Relaxed),
             connections,
             current: Mutex::default(),
@@ -146,6 +149,11 @@ impl Requests {
     /// Returns whether a coordinator has failed during this transfer.
     pub fn has_failed_over(&self) -> bool {
         self.has_failed_over.load(Ordering::Relaxed)
+    }
+
+    /// Blocks the thread until a request has its response, or until the transfer abandons it.
+    pub fn wait_for<T>(&self, request: impl Future<Output = T>) -> Result<T, Interruption> {
+        self.connections.runtime.block_on(self.patience.wait_for(request))
     }
 
     /// Sends a message with `call`. `action` describes the request for error messages.
@@ -173,7 +181,15 @@ impl Requests {
                 let late = |_| Err(Status::deadline_exceeded("it did not respond in time"));
                 response.unwrap_or_else(late).map_err(|it| ClientError::of_status(&url, &it))
             };
-            match self.connections.runtime.block_on(exchange) {
+            let waited = self.wait_for(exchange);
+            if matches!(waited, Err(Interruption::TimedOut)) {
+                self.connections.avoid(&url);
+            }
+            let Ok(response) = waited else {
+                let status = Status::deadline_exceeded("it or its store did not respond in time");
+                return Err(Failure { action, error: ClientError::of_status(&url, &status) });
+            };
+            match response {
                 Ok(response) => {
                     *lock(&self.current) = Some(url);
                     return Ok(response.into_inner());

@@ -8,12 +8,13 @@ use tenon_blobs::{Options, SnapshotId, SnapshotIndex};
 use tenon_entrypoint::cache_job::{Adaptation, CacheAction, TimeShift};
 use tenon_task::cache_mounts::caches_dir;
 use tenon_task::cache_support::IdMapping;
+use tenon_task::cancel::Cancel;
 use tenon_task::directories::{remove_tree, user};
 use tenon_task::failure::Failure;
 use tenon_task::owner::boot_id;
 use tenon_task::pod::{PodPlan, runs_dir};
 use tenon_task::running_attempt::Attempt;
-use tenon_task::transfers::millis;
+use tenon_task::transfers::{Patience, Purpose, millis};
 
 use super::disk_space::download_within_reserve;
 use super::entry::{self, CacheDir, Choice, EntryState, Origin};
@@ -243,9 +244,11 @@ async fn download(attempt: &Attempt<'_>, cache: &mut Cache, dir: &CacheDir) -> R
     let id: SnapshotId =
         cache.request.snapshot.parse().map_err(|_| "its snapshot has an invalid ID".to_owned())?;
     let local_directory = cache.request.local_directory.clone();
-    let store = Store { cluster: attempt.sink.chunk_store(), local_directory };
     let (target, stop) = (dir.clone(), attempt.cancel.stop.child_token());
-    let restored = store.transfer(&stop, &attempt.cancel.lease, move |store, options| {
+    let cancel = Cancel { stop: stop.clone(), ..attempt.cancel.clone() };
+    let patience = Patience::new(Purpose::RestoreCache, &cancel);
+    let store = Store { cluster: attempt.sink.chunk_store(&patience), local_directory };
+    let restored = store.transfer(&patience, move |store, options| {
         let options = Options { sync: false, ..options.clone() };
         let index = SnapshotIndex::load(&target.index());
         let restored = tenon_blobs::restore(id, &target.saved(), store, index.as_ref(), &options)?;

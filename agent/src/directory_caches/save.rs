@@ -12,10 +12,11 @@ use tenon_proto::agent::v1::{
 };
 use tenon_task::backend::{Backend, Sink};
 use tenon_task::cache_support::IdMapping;
+use tenon_task::cancel::Cancel;
 use tenon_task::clock::now_ms;
 use tenon_task::directories::{remove_tree, user};
-use tenon_task::lease::LeaseView;
 use tenon_task::pool::PoolEntry;
+use tenon_task::transfers::{Patience, Purpose};
 use tenon_tekton::mask::Masker;
 use tokio_util::sync::CancellationToken;
 
@@ -80,17 +81,19 @@ impl Saves {
         chunks: Option<ClusterStore>,
         sink: &dyn Sink,
         stop: &CancellationToken,
-        lease: &LeaseView,
     ) {
         let Some(mut caches) = self.results.take() else { return };
         let mut useless = Vec::new();
         let recorded = self.record_owners().await;
         let mut outcomes = Vec::new();
+        let cancel = Cancel { unwanted: stop.clone(), ..Cancel::default() };
+        let patience = Patience::new(Purpose::OptionalSave, &cancel);
         for save in &self.pending {
             let local_directory = save.request.local_directory.clone();
-            let store = Store { cluster: chunks.as_ref().map(|create| create()), local_directory };
+            let store =
+                Store { cluster: chunks.as_ref().map(|create| create(&patience)), local_directory };
             outcomes.push(match &recorded {
-                Ok(()) => save.upload(store, stop, lease).await,
+                Ok(()) => save.upload(store, &patience).await,
                 Err(problem) => Err(problem.clone()),
             });
         }
@@ -181,8 +184,7 @@ impl PendingSave {
     async fn upload(
         &self,
         store: Store,
-        stop: &CancellationToken,
-        lease: &LeaseView,
+        patience: &Patience,
     ) -> Result<SavedDirectoryCache, String> {
         let (files, dir) = (self.dir().files(), self.dir());
         let measured = blocking(move || Ok(ConfinedDir::open(&files)?.used_bytes())).await;
@@ -197,7 +199,7 @@ impl PendingSave {
         if used > self.request.max_bytes {
             return Err(too_large(used));
         }
-        let saved = store.transfer(stop, lease, move |store, options| {
+        let saved = store.transfer(patience, move |store, options| {
             let index = SnapshotIndex::load(&dir.index());
             let saved = tenon_blobs::save(&dir.saved(), store, index.as_ref(), options)?;
             saved.index.store(&dir.index())?;

@@ -55,7 +55,7 @@ impl MainLoop {
 
     pub(super) fn start_saves(&mut self, saves: Saves) {
         let sink = AttemptSink::new(saves.attempt.clone(), self.reports.clone()).after_end();
-        let (chunks, lease) = (self.workspaces.chunk_store(), self.lease_manager.lease.view());
+        let chunks = self.workspaces.chunk_store();
         let (backend, floor) = (self.backend.clone(), self.options.floor.bytes);
         let (exiting, stop) = (self.saves.exiting.clone(), self.saves.unwanted.child_token());
         self.saves.tasks.spawn(async move {
@@ -66,7 +66,7 @@ impl MainLoop {
                 std::future::pending::<()>().await;
             };
             tokio::select! {
-                () = saves.run(chunks, &sink, &stop, &lease) => {}
+                () = saves.run(chunks, &sink, &stop) => {}
                 () = deadline => {}
             }
             evict(&*backend, floor).await;

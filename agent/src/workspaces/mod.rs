@@ -115,7 +115,12 @@ impl Workspaces {
 
     /// Creates the manager of the separate workspaces of a local run. `own_dir` belongs to this process.
     pub fn local(data_dir: &Path, store: Arc<dyn ChunkStore>, own_dir: &Path) -> Workspaces {
-        Workspaces::with_store(data_dir, Notes::new(own_dir), Arc::new(move || store.clone()), None)
+        Workspaces::with_store(
+            data_dir,
+            Notes::new(own_dir),
+            Arc::new(move |_| store.clone()),
+            None,
+        )
     }
 
     fn with_store(

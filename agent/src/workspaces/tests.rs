@@ -97,7 +97,7 @@ impl tenon_blobs::ChunkStore for EmptyChunkStore {
 async fn outdated_claim_is_replaced_by_an_empty_directory() {
     let root = TempDir::new().unwrap();
     let dir = directory(&root);
-    let workspaces = Workspaces::new(root.path(), Arc::new(|| Arc::new(EmptyChunkStore)), 0);
+    let workspaces = Workspaces::new(root.path(), Arc::new(|_| Arc::new(EmptyChunkStore)), 0);
     let store = workspaces.store.unwrap();
     store.replace_by_empty(&dir).await.unwrap();
     assert_eq!(fs::read_dir(&dir).unwrap().count(), 0);
@@ -107,7 +107,7 @@ async fn outdated_claim_is_replaced_by_an_empty_directory() {
 async fn a_claim_that_returns_waits_for_the_removal_of_its_old_copy() {
     let root = TempDir::new().unwrap();
     directory(&root);
-    let workspaces = Workspaces::new(root.path(), Arc::new(|| Arc::new(EmptyChunkStore)), 0);
+    let workspaces = Workspaces::new(root.path(), Arc::new(|_| Arc::new(EmptyChunkStore)), 0);
     let store = workspaces.store.clone().unwrap();
     let removal = workspaces.lock_for_removal("RUN").await;
     assert!(store.wait_for_removal("RUN").now_or_never().is_none());

@@ -10,14 +10,14 @@ use tenon_proto::agent::v1::{ClaimUse, Transfer};
 use tenon_task::backend::Sink;
 use tenon_task::cancel::Cancel;
 use tenon_task::directories::{make_dir, remove_tree_async, user};
-use tenon_task::transfers::{millis, retry};
+use tenon_task::transfers::{Patience, Purpose, millis};
 
 use super::downloads::CachedSource;
 use super::{ClaimError, ClaimStore, marker};
 
 impl ClaimStore {
-    fn open_transfer(&self) -> Arc<CachedSource> {
-        Arc::new(CachedSource::new(self.downloads.clone(), (self.chunks)()))
+    fn open_transfer(&self, patience: &Patience) -> Arc<CachedSource> {
+        Arc::new(CachedSource::new(self.downloads.clone(), (self.chunks)(patience)))
     }
 
     /// Makes a directory equal to a snapshot. A copy is not synced, because no task uses it after a
@@ -35,9 +35,10 @@ impl ClaimStore {
             self.remove_or_move(dir).await?;
         }
         make_dir(dir, 0o777)?;
-        let (source, to) = (self.open_transfer(), dir.to_owned());
+        let patience = Patience::new(Purpose::Restore, cancel);
+        let (source, to) = (self.open_transfer(&patience), dir.to_owned());
         let chunks = source.clone();
-        let restored = retry(&cancel.stop, &cancel.lease, Some(sink), move |options| {
+        let restored = patience.retry(Some(sink), move |options| {
             let (file, options) =
                 (marker::index(&to), Options { sync: kind != Kind::Copy, ..options.clone() });
             let index = SnapshotIndex::load(&file);
@@ -84,8 +85,9 @@ impl ClaimStore {
         cancel: &Cancel,
     ) -> Result<(Transfer, String), Error> {
         let (began, is_home) = (Instant::now(), claim.kind() != Kind::Copy);
-        let (chunks, from, claim) = (self.open_transfer(), dir.to_owned(), claim.clone());
-        let saved = retry(&cancel.unwanted, &cancel.lease, sink, move |options| {
+        let patience = Patience::new(Purpose::Save, cancel);
+        let (chunks, from, claim) = (self.open_transfer(&patience), dir.to_owned(), claim.clone());
+        let saved = patience.retry(sink, move |options| {
             let file = marker::index(&from);
             let index = SnapshotIndex::load(&file).filter(|_| claim.kind() != Kind::RepairedHome);
             let saved = match claim.kind() {

@@ -13,6 +13,7 @@ use crate::failure::Failure;
 use crate::pod::{PodDir, PodPlan};
 use crate::record::PendingMark;
 use crate::step_spans::SpanForwarder;
+use crate::transfers::Patience;
 
 /// One attempt to run a task on this agent, with everything that its containers need.
 #[derive(Clone)]
@@ -80,9 +81,11 @@ pub trait Sink: Send + Sync {
         let _ = (image, since_ms, failed);
     }
     /// Returns the chunk store of the cluster for one transfer, or `None` if there is no cluster.
-    fn chunk_store(&self) -> Option<Arc<dyn tenon_blobs::ChunkStore>> {
+    fn chunk_store(&self, _patience: &Patience) -> Option<Arc<dyn tenon_blobs::ChunkStore>> {
         None
     }
+    /// Lets another attempt use the slot of this one, which only waits for the store.
+    fn release_slot(&self) {}
     /// Sets what the report `Ended` says about the declared inputs. The last call counts.
     fn set_inputs_use(&self, _inputs_use: tenon_proto::agent::v1::InputsUse) {}
     /// Returns the cached directories of the attempt, or `None` if it cannot have any.

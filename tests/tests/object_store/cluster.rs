@@ -63,8 +63,12 @@ impl Cluster {
 
     /// Starts an agent with an empty disk, and without credentials for the store.
     pub fn add_agent(&mut self, name: &str) {
+        self.add_agent_with(name, &[]);
+    }
+
+    pub fn add_agent_with(&mut self, name: &str, args: &[&str]) {
         let token = self.ask(&["tokens", "join"]).expect(0).stdout;
-        self.agents.push(self.start_agent(name, &["--join", token.trim()]));
+        self.agents.push(self.start_agent(name, &[&["--join", token.trim()], args].concat()));
     }
 
     fn start_agent(&self, name: &str, args: &[&str]) -> Process {

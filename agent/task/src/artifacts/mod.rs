@@ -24,7 +24,7 @@ use crate::mask::Masker;
 use crate::pod::{PodPlan, VisibleFiles};
 use crate::running_attempt::Attempt;
 use crate::task_files::WritableMounts;
-use crate::transfers::{open_store, retry};
+use crate::transfers::{Patience, Purpose, open_store};
 
 /// The reason in the status of a TaskRun that has failed because a required artifact is missing.
 const MISSING_ARTIFACT: &str = "ArtifactNotSaved";
@@ -147,10 +147,10 @@ async fn save_artifact(
             request.limit_message
         ));
     }
-    let store = open_store(attempt.sink.chunk_store(), request)?;
+    let patience = Patience::new(Purpose::Save, attempt.cancel);
+    let store = open_store(attempt.sink.chunk_store(&patience), request)?;
     let upload = move |options: &Options| upload(&selected, &*store, options);
-    let saved =
-        retry(&attempt.cancel.unwanted, &attempt.cancel.lease, Some(attempt.sink), upload).await;
+    let saved = patience.retry(Some(attempt.sink), upload).await;
     let saved = saved.map_err(|error| format!("{error} [{}]", error.code()))?;
     let (covered_lines, coverable_lines) = coverage.unwrap_or_default();
     // A task that shares the workspace may have enlarged the files in the meantime.

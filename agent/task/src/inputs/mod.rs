@@ -49,6 +49,7 @@ use crate::directories::remove_tree_async;
 use crate::failure::Failure;
 use crate::pod::{ContainerPlan, PodDir, PodPlan, VisibleFiles};
 use crate::running_attempt::Attempt;
+use crate::transfers::{Patience, Purpose};
 
 /// The name of the subdirectory of an attempt that contains its views.
 const INPUTS_DIR: &str = "inputs";
@@ -68,12 +69,13 @@ impl Worker {
         let attempt = containers.attempt();
         // The changes of a stopped task are applied too.
         let cancel = if has_started { &attempt.cancel.unwanted } else { &attempt.cancel.stop };
+        let purpose = if has_started { Purpose::OptionalSave } else { Purpose::RestoreCache };
         Worker(Arc::new(Mutex::new(InputFiles {
             state,
             dir: inputs_dir(&attempt.dir),
             data_dir: attempt.options.data_dir.clone(),
             key: attempt.key.clone(),
-            cluster_store: attempt.sink.chunk_store(),
+            cluster_store: attempt.sink.chunk_store(&Patience::new(purpose, attempt.cancel)),
             artifacts: plan.artifacts.clone(),
             owners: Owners::detect(containers.id_mapping(plan)),
             cancel: cancel.clone(),
