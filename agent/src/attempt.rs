@@ -11,6 +11,7 @@ use tenon_proto::agent::v1::{
 use tenon_task::backend::{Backend, Sink};
 use tenon_task::cancel::Cancel;
 use tenon_task::clock::now_ms;
+use tenon_task::private_files::read_with_access;
 use tenon_task::record::Mark;
 use tokio::sync::Semaphore;
 
@@ -84,7 +85,11 @@ async fn end(
     cancel: &Cancel,
 ) {
     used.take_back(backend).await;
-    let uses = workspaces.save(&mut used, &outcome, sink, cancel).await;
+    let uses = {
+        let directories = used.directories_to_save();
+        let save = workspaces.save(&mut used, &outcome, sink, cancel);
+        read_with_access(backend.cache_support(), &directories, save).await
+    };
     let inputs = sink.inputs_use();
     let (directory_caches, saves) = match &sink.caches {
         Some(caches) => caches.release(&sink.attempt, &outcome).await,

@@ -64,6 +64,7 @@ mod operators;
 mod output_limit;
 mod packages;
 mod parity;
+mod private_files;
 mod project_directory;
 mod protect;
 mod proxies;

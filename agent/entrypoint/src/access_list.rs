@@ -38,18 +38,26 @@ impl AccessList {
     /// Builds an ACL from a file mode, with an entry that gives `delegate` the owner's permissions.
     #[must_use]
     pub fn with_delegate(mode: u32, delegate: Delegate) -> Self {
-        let [owner, group, others] = [6, 3, 0].map(|shift| (mode >> shift & 7) as u16);
-        let (kind, id) = delegate.type_and_id();
-        let mut entries = vec![
-            (TYPE_OWNER, owner, NO_ID),
-            (TYPE_OWNING_GROUP, group, NO_ID),
-            (TYPE_MASK, owner | group, NO_ID),
-            (TYPE_OTHERS, others, NO_ID),
-            (kind, owner, id),
-        ];
+        Self::with_entry(mode, delegate, mode >> 6)
+    }
+
+    /// Builds an ACL from a file mode, with an entry that gives `named` the last digit of `granted`.
+    #[must_use]
+    pub fn with_entry(mode: u32, named: Delegate, granted: u32) -> Self {
+        let (mut list, granted) = (Self::from_mode(mode), (granted & 7) as u16);
+        let (kind, id) = named.type_and_id();
+        let mask = granted | list.permissions(TYPE_OWNING_GROUP);
+        list.0.extend([(TYPE_MASK, mask, NO_ID), (kind, granted, id)]);
         // The kernel requires the entries in the order of their types.
-        entries.sort_unstable();
-        Self(entries)
+        list.0.sort_unstable();
+        list
+    }
+
+    /// Builds the ACL that is equivalent to a file mode. The kernel only stores the mode for it.
+    #[must_use]
+    pub fn from_mode(mode: u32) -> Self {
+        let digits = [(TYPE_OWNER, 6), (TYPE_OWNING_GROUP, 3), (TYPE_OTHERS, 0)];
+        Self(digits.map(|(kind, shift)| (kind, (mode >> shift & 7) as u16, NO_ID)).to_vec())
     }
 
     /// Returns the only user or group that the ACL names, or `None` if it names none or several.

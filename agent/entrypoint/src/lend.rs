@@ -8,6 +8,7 @@
 //! The command `share` gives a claim to the user, and makes its files accessible to all steps.
 
 mod access_list;
+mod private_files;
 
 use std::cell::Cell;
 use std::collections::HashMap;
@@ -26,6 +27,7 @@ use tenon_entrypoint::access_list::AccessList;
 use tenon_entrypoint::lent::{FoundFile, LentDirectory, is_owned_by, walk};
 
 use self::access_list::STEPS_GROUP;
+pub use self::private_files::{close_private, open_private};
 use crate::sys;
 
 /// Lets steps that run as other users work in a directory, by granting their group the owner's

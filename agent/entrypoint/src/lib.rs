@@ -21,6 +21,7 @@ mod launch;
 pub mod lent;
 pub mod pinned;
 pub mod post_file;
+pub mod private_access;
 pub mod relay;
 pub mod signal;
 mod spec;

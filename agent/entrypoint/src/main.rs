@@ -82,6 +82,12 @@ fn main() -> ExitCode {
         (Some("take-back"), Some(directory), Some(note)) => {
             lend::take_back(directory.as_ref(), note.as_ref())
         }
+        (Some("open-private"), Some(directory), Some(note)) => {
+            lend::open_private(directory.as_ref(), note.as_ref())
+        }
+        (Some("close-private"), Some(directory), Some(note)) => {
+            lend::close_private(directory.as_ref(), note.as_ref())
+        }
         (Some("take-directories"), Some(directory), Some(note)) => {
             lend::take_directories(directory.as_ref(), note.as_ref())
         }
@@ -108,6 +114,7 @@ fn usage() -> ExitCode {
          pin PATH... | launch [PID:START] | sandbox | enter PID:START COMMAND... | purge DIR... | \
          lend DIR NOTE | take-back DIR NOTE | fs-group GID DIR [read-only] | kill-all | relay | \
          ask HOST PORT | connect HOST PORT | share DIR NOTE | resolve NAME | \
+         open-private DIR NOTE | close-private DIR NOTE | \
          take-directories DIR NOTE | cache DIR JOB | kill-container ID"
     );
     ExitCode::from(2)

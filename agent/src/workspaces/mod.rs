@@ -87,17 +87,21 @@ struct ClaimInUse {
 
 impl ClaimInUse {
     /// Returns whether the steps use the directory like one of the user's. Only root can restore the
-    /// owners of files, and read the private files of other users.
+    /// owners of files.
     fn is_lent(&self) -> bool {
         user() != 0 && self.claim_use.kind() == Kind::Copy && self.claim_use.save
     }
 }
 
 impl ClaimsInUse {
-    /// Makes the agent's user the owner of the files in the attempt's own copies, so that it can save them.
+    pub fn directories_to_save(&self) -> Vec<PathBuf> {
+        let saved = self.claims.iter().filter(|claim| claim.claim_use.save);
+        saved.map(|claim| claim.dir.clone()).collect()
+    }
+
+    /// Makes the agent's user the owner of the files in the attempt's own copies, as after a restore.
     pub async fn take_back(&self, backend: &dyn Backend) {
         for claim in self.claims.iter().filter(|claim| claim.is_lent()) {
-            // If files stay unreadable, the save fails.
             if let Err(error) = backend.take_back_directory(&claim.dir).await {
                 tracing::warn!(%error, "cannot change the owner of a workspace");
             }

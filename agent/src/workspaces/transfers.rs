@@ -2,18 +2,23 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-use tenon_blobs::{Error, Ignore, Options, SnapshotId, SnapshotIndex};
+use tenon_blobs::{Error, Ignore, MetaEditor, Options, SnapshotId, SnapshotIndex};
 use tenon_proto::agent::v1::claim_use::{From, Kind};
 use tenon_proto::agent::v1::{ClaimUse, Transfer};
 use tenon_task::backend::Sink;
 use tenon_task::cancel::Cancel;
 use tenon_task::directories::{make_dir, remove_tree_async, user};
+use tenon_task::private_files::restore_attributes;
 use tenon_task::transfers::{Patience, Purpose, millis};
 
 use super::downloads::CachedSource;
 use super::{ClaimError, ClaimStore, marker};
+
+const OWNERS_NEEDED: &str =
+    "some files are private to a user whom an agent without root cannot restore as their owner";
 
 impl ClaimStore {
     fn open_transfer(&self, patience: &Patience) -> Arc<CachedSource> {
@@ -76,7 +81,8 @@ impl ClaimStore {
         restored
     }
 
-    /// Saves a home as a whole, and a copy as a layer. The text names files that a home's snapshot lacks.
+    /// Saves a home as a whole, and a copy as a layer. A text says why the next tasks should use
+    /// the home itself rather than its snapshot.
     pub(super) async fn save(
         &self,
         dir: &Path,
@@ -85,9 +91,12 @@ impl ClaimStore {
         cancel: &Cancel,
     ) -> Result<(Transfer, String), Error> {
         let (began, is_home) = (Instant::now(), claim.kind() != Kind::Copy);
-        let patience = Patience::new(Purpose::Save, cancel);
+        let (patience, name) = (Patience::new(Purpose::Save, cancel), &claim.name);
         let (chunks, from, claim) = (self.open_transfer(&patience), dir.to_owned(), claim.clone());
+        let needs_owners = Arc::new(AtomicBool::new(false));
+        let meta_editor = private_attributes(needs_owners.clone());
         let saved = patience.retry(sink, move |options| {
+            let options = &Options { meta_editor: meta_editor.clone(), ..options.clone() };
             let file = marker::index(&from);
             let index = SnapshotIndex::load(&file).filter(|_| claim.kind() != Kind::RepairedHome);
             let saved = match claim.kind() {
@@ -109,18 +118,36 @@ impl ClaimStore {
             Ok(saved)
         });
         let saved = saved.await?;
-        let omission = match saved.unreadable.len() {
-            count @ 1.. if is_home => {
-                format!("the snapshot lacks files that the agent cannot read ({count})")
+        let mut omission = String::new();
+        if let Some(first) = saved.unreadable.first().filter(|_| is_home) {
+            let count = saved.unreadable.len();
+            omission = format!("the snapshot lacks files that the agent cannot read ({count})");
+            if let Some(sink) = sink {
+                let first = first.to_string_lossy().replace(char::is_control, "?");
+                let advice = "change their permissions in the step, or run the agent as root";
+                let warning =
+                    format!("warning: workspace {name}: {omission}, such as {first}; {advice}");
+                sink.note(&warning).await;
             }
-            _ => String::new(),
-        };
+        } else if is_home && needs_owners.load(Ordering::Relaxed) {
+            OWNERS_NEEDED.clone_into(&mut omission);
+        }
         let (snapshot, duration_ms) = (saved.id.to_string(), millis(began));
         Ok((
             Transfer { snapshot, bytes: saved.bytes, new_bytes: saved.new_bytes, duration_ms },
             omission,
         ))
     }
+}
+
+/// Returns the editor that saves private files as the steps have left them. It sets `needs_owners` if
+/// the step that has created such a file could not read it with another owner.
+fn private_attributes(needs_owners: Arc<AtomicBool>) -> MetaEditor {
+    MetaEditor::new(move |meta, is_directory| {
+        if restore_attributes(meta, is_directory) && ![0, user()].contains(&meta.uid) {
+            needs_owners.store(true, Ordering::Relaxed);
+        }
+    })
 }
 
 /// Returns the snapshot with which a claim starts, or `None` if it starts without one. An invalid ID

@@ -1,4 +1,5 @@
-//! The operations that a backend provides for cached directories.
+//! The operations that a backend provides for cached directories, and for other files that belong to
+//! the users of steps.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -11,6 +12,7 @@ use crate::failure::Failure;
 use crate::pod::paths::{clean, is_below};
 use crate::pod::users::User;
 use crate::pod::{ContainerPlan, PodPlan};
+use crate::private_files::Access;
 use crate::running_attempt::Attempt;
 
 /// A backend that can mount cached directories.
@@ -27,6 +29,12 @@ pub trait CacheSupport: Send + Sync {
     /// Runs the entrypoint's command `cache` as the root user of containers. Returns whether it has
     /// succeeded.
     fn run_cache_job<'a>(&'a self, job: &'a Path) -> BoxFuture<'a, Result<bool, String>>;
+    /// Begins or ends the agent's access to the files that steps have made private in a directory.
+    fn change_private_access<'a>(
+        &'a self,
+        directory: &'a Path,
+        access: Access,
+    ) -> BoxFuture<'a, ()>;
     /// Removes a directory with files of other users.
     fn remove_tree<'a>(&'a self, path: &'a Path) -> BoxFuture<'a, io::Result<()>>;
 }

@@ -15,7 +15,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use tenon_entrypoint::lent::LentDirectory;
+use tenon_entrypoint::lent::{FilesOfOthers, LentDirectory};
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 
@@ -26,6 +26,7 @@ use crate::error::BackendError;
 use crate::inputs::View;
 use crate::owner::{Owner, is_dead};
 use crate::pod::{Bind, ContainerPlan};
+use crate::private_files::Readers;
 
 /// The error message for the usual reason why the helper cannot change the ownership or permissions
 /// of all files in a directory.
@@ -63,13 +64,44 @@ pub struct LentDirectories {
     borrower: Owner,
     /// The path of each record file, and the original state of the directory that it describes.
     lent: Mutex<Vec<(PathBuf, LentDirectory)>>,
+    pub(crate) readers: Mutex<Readers>,
 }
 
 impl LentDirectories {
     /// Creates an empty list of directories shared with steps.
     pub fn new(options: &BackendOptions) -> LentDirectories {
         let records_dir = options.data_dir.join("lent");
-        LentDirectories { records_dir, borrower: options.owner.clone(), lent: Mutex::default() }
+        let (lent, readers) = Default::default();
+        LentDirectories { records_dir, borrower: options.owner.clone(), lent, readers }
+    }
+
+    /// Returns the files in a directory that belonged to other users before the steps started.
+    pub(crate) async fn files_of_others(&self, directory: &Path) -> FilesOfOthers {
+        let all = self.lent.lock().await;
+        let found = all.iter().find(|(_, lent)| directory.starts_with(&lent.path));
+        found.map(|(_, lent)| lent.others.clone()).unwrap_or_default()
+    }
+
+    /// Runs the helper subcommand `what` on the files of steps in any directory, and logs a failure.
+    pub(crate) async fn run_on_files_of_steps(
+        &self,
+        helper: &impl OwnershipHelper,
+        what: &str,
+        directory: &Path,
+    ) {
+        let (path, others) = (directory.to_owned(), self.files_of_others(directory).await);
+        let mut files = LentDirectory { path, others, ..LentDirectory::default() };
+        // With an extension, the file does not count as the record of a lent directory.
+        let note = self.records_dir.join(unique_number()).with_extension("note");
+        let helped = match make_dir(&self.records_dir, 0o700) {
+            Ok(()) => run_pinned(helper, what, &mut files, &note).await,
+            Err(error) => Err(error.to_string()),
+        };
+        let _ = fs::remove_file(&note);
+        if helped != Ok(true) {
+            let cause = helped.err().unwrap_or_else(|| UNSUPPORTED.to_owned());
+            tracing::warn!(directory = %directory.display(), cause, "the helper {what} has failed");
+        }
     }
 
     /// Records the owners of the files in the user's directories, before the steps of a run use the

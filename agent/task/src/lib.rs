@@ -36,6 +36,7 @@ pub mod owner;
 pub mod pod;
 pub mod policy;
 pub mod pool;
+pub mod private_files;
 pub mod probe;
 pub mod process;
 pub mod proxies;

@@ -28,6 +28,7 @@ mod layers;
 mod local;
 mod manifest;
 mod memory_budget;
+mod meta_editor;
 #[cfg(feature = "object-store")]
 mod object;
 mod options;
@@ -49,6 +50,8 @@ pub use index::SnapshotIndex;
 pub use inventory::{EntryKind, Fingerprint, Inventory};
 pub use layers::{Conflict, MergedSnapshot, merge, save_layer};
 pub use local::{DamagedArea, LocalStore, StoreSize, SweepResult};
+pub use manifest::Meta;
+pub use meta_editor::MetaEditor;
 #[cfg(feature = "object-store")]
 pub use object::{
     GRACE_PERIOD, KnownPacks, ObjectStore, PackAccess, Registration, StoredList, SweepOutcome,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use crate::{Error, Filter, Ignore, Result};
+use crate::{Error, Filter, Ignore, MetaEditor, Result};
 
 /// Maximum depth of a directory tree. The depth is limited because each level holds a file
 /// descriptor open.
@@ -31,6 +31,8 @@ pub struct Options {
     /// A filter that decides which entries go into the snapshot. It only sees entries that `ignore`
     /// has not already excluded.
     pub filter: Filter,
+    /// Changes the attributes that a save records.
+    pub meta_editor: MetaEditor,
     /// Whether to allow saving a directory that an interrupted restore left incomplete. If `false`,
     /// saving such a directory fails.
     pub unfinished: bool,
@@ -96,6 +98,7 @@ impl Default for Options {
             shared: false,
             ignore: Ignore::default(),
             filter: Filter::default(),
+            meta_editor: MetaEditor::default(),
             unfinished: false,
             refuses_links: false,
             max_bytes: u64::MAX,

@@ -10,6 +10,7 @@ use tenon_task::failure::Failure;
 use tenon_task::lending::OwnershipHelper as _;
 use tenon_task::pod::users::User;
 use tenon_task::pod::{ContainerPlan, PodPlan};
+use tenon_task::private_files::{Access, change_access};
 use tenon_task::running_attempt::Attempt;
 
 use super::Runtime;
@@ -63,6 +64,14 @@ impl CacheSupport for Runtime {
 
     fn run_cache_job<'a>(&'a self, job: &'a Path) -> BoxFuture<'a, Result<bool, String>> {
         Box::pin(self.run_helper("cache", &self.data_dir, job))
+    }
+
+    fn change_private_access<'a>(
+        &'a self,
+        directory: &'a Path,
+        access: Access,
+    ) -> BoxFuture<'a, ()> {
+        Box::pin(change_access(self, &self.lending, directory, access))
     }
 
     fn remove_tree<'a>(&'a self, path: &'a Path) -> BoxFuture<'a, io::Result<()>> {

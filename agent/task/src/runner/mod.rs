@@ -35,9 +35,12 @@ use crate::pod::{
     self, Claims, MachineContext, MemoryBudget, PodDir, PodPlan, VisibleFiles, attempt_key,
     runs_dir,
 };
+use crate::private_files::read_with_access;
 use crate::record::{AttemptMasker, Mark, mark};
 use crate::running_attempt::Attempt;
 use crate::step_spans::SpanServers;
+use crate::task_files::WritableMounts;
+use crate::write_access::UserSource;
 use crate::{entrypoint_binary, inputs, test_reports};
 use shared_containers::{backend_indexes, backend_plan};
 pub use shell::{InteractiveContainers, open_shell, shell_options};
@@ -245,13 +248,9 @@ async fn end<C: Containers>(
     plan: &PodPlan,
     mut ran: Result<(), Failure>,
 ) -> Outcome {
-    let tested =
-        test_reports::report_tests(containers.attempt(), plan, containers.visible_files()).await;
-    let mut reports = inputs::Reports { tested, artifacts: Vec::new() };
-    if matches!(ran, Ok(()) | Err(Failure::Stopped)) {
-        let saved = save_artifacts(containers.attempt(), plan, containers.visible_files()).await;
-        ran = ran.and(saved.map(|artifacts| reports.artifacts = artifacts));
-    }
+    let has_artifacts = matches!(ran, Ok(()) | Err(Failure::Stopped));
+    let (reports, saved) = report_files(&containers, plan, has_artifacts).await;
+    ran = ran.and(saved);
     let kept = containers.end(&backend_plan(plan), &ran).await;
     let applied = inputs::after_steps(&containers, plan, ran.is_ok(), reports).await;
     ran = ran.and(applied);
@@ -273,4 +272,31 @@ async fn end<C: Containers>(
         Ok(()) => Outcome::Ran(Ran {}),
         Err(failure) => failure.into_outcome(&options.data_dir),
     }
+}
+
+/// Reads the test reports of an attempt whose steps have ended, and saves its artifacts if
+/// `has_artifacts` is true. The second value fails if a required artifact was not saved.
+async fn report_files<C: Containers>(
+    containers: &C,
+    plan: &PodPlan,
+    has_artifacts: bool,
+) -> (inputs::Reports, Result<(), Failure>) {
+    let (attempt, visible_files) = (containers.attempt(), containers.visible_files());
+    let reads_files = !plan.test_reports.is_empty() || has_artifacts && !plan.artifacts.is_empty();
+    let backend = match containers.user_source() {
+        UserSource::Images(backend) if reads_files => Some(backend),
+        _ => None,
+    };
+    let read = async {
+        let tested = test_reports::report_tests(attempt, plan, visible_files).await;
+        let mut reports = inputs::Reports { tested, artifacts: Vec::new() };
+        if !has_artifacts {
+            return (reports, Ok(()));
+        }
+        let saved = save_artifacts(attempt, plan, visible_files).await;
+        let saved = saved.map(|artifacts| reports.artifacts = artifacts);
+        (reports, saved)
+    };
+    let directories = WritableMounts::from_plan(plan, &attempt.dir).directories();
+    read_with_access(backend, &directories, read).await
 }

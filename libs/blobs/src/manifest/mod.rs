@@ -65,13 +65,16 @@ pub(crate) enum Record {
 
 /// The metadata of an entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Meta {
+pub struct Meta {
     /// The permission bits, including the set-ID bits and the sticky bit.
     pub mode: u16,
+    /// The ID of the owner.
     pub uid: u32,
+    /// The ID of the group.
     pub gid: u32,
     /// The modification time, as seconds and nanoseconds.
     pub mtime: (i64, u32),
+    /// The extended attributes.
     pub xattrs: Xattrs,
 }
 

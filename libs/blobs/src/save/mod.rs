@@ -280,6 +280,7 @@ fn write_manifest(
         };
         let Item { name, mut meta, what } = item;
         let xattrs = meta.xattrs.clone();
+        options.meta_editor.edit(&mut meta, matches!(what, ItemKind::Directory));
         if options.shared {
             meta = to_shared_meta(&meta);
         }

@@ -1,0 +1,50 @@
+//! Tests of files that steps have made private, for agents that do not run as root.
+
+use serde_json::{Value, json};
+use tenon_tests::Tenon;
+use tenon_tests::fleet::Fleet;
+
+const MAKE: &str = "umask 077; mkdir -p out/reports; echo program > out/app; echo locked > locked
+    printf '1..1\\nok 1 first\\n' > out/reports/unit.tap; chmod 0 locked";
+const SHOW: &str = "cat out/app locked; stat -c %a out out/app locked";
+
+fn task(name: &str, after: &[&str], script: &str) -> Value {
+    let step = json!({"image": "busybox", "workingDir": "$(workspaces.w.path)", "script": script});
+    let spec = json!({"workspaces": [{"name": "w"}], "steps": [step]});
+    json!({"name": name, "runAfter": after, "workspaces": [{"name": "w"}], "taskSpec": spec})
+}
+
+#[test]
+fn snapshots_artifacts_and_test_reports_contain_private_files() {
+    let fleet = Fleet::start_on(Tenon::docker().of_user(65534), 1, &[]);
+    let _other = fleet.agent("a2");
+    fleet.until_up("a2");
+    let mut make = task("make", &[], MAKE);
+    make["taskSpec"]["metadata"] = json!({"annotations": {
+        "tenon.dev/artifacts": "out", "tenon.dev/test-reports": "**/*.tap",
+    }});
+    let tasks = [make, task("here", &["make"], SHOW), task("there", &["here"], SHOW)];
+    let places = [("make", "a1"), ("here", "a1"), ("there", "a2")].map(|(task, agent)| {
+        let selector = json!({"nodeSelector": {"kubernetes.io/hostname": agent}});
+        json!({"pipelineTaskName": task, "podTemplate": selector})
+    });
+    let run = json!({
+        "apiVersion": "tekton.dev/v1",
+        "kind": "PipelineRun",
+        "metadata": {"name": "private", "annotations": {"tenon.dev/separate-workspaces": "false"}},
+        "spec": {
+            "taskRunSpecs": places,
+            "workspaces": [{"name": "w", "volumeClaimTemplate": {"spec": {}}}],
+            "pipelineSpec": {"workspaces": [{"name": "w"}], "tasks": tasks},
+        },
+    });
+
+    let output = fleet.run(&run.to_string(), &["-o", "json"]).expect(0);
+
+    assert_eq!(output.log(), [["program", "locked", "700", "600", "0"]; 2].concat());
+    let events = output.events();
+    let made = events.iter().find(|event| event["kind"] == "task-end").unwrap();
+    assert_eq!(made["tests"]["passed"], 1, "{made}");
+    let artifacts = fleet.json(&["artifacts", "list", "private"]).to_string();
+    assert!(artifacts.contains(r#""files":2"#), "{artifacts}");
+}
