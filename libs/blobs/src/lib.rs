@@ -54,7 +54,8 @@ pub use manifest::Meta;
 pub use meta_editor::MetaEditor;
 #[cfg(feature = "object-store")]
 pub use object::{
-    GRACE_PERIOD, KnownPacks, ObjectStore, PackAccess, Registration, StoredList, SweepOutcome,
+    GRACE_PERIOD, KnownPacks, ObjectStore, PackAccess, ProbeFailure, Registration, StoreProbe,
+    StoredList, SweepOutcome,
 };
 pub use options::{Options, Progress};
 pub use packs::{

@@ -14,6 +14,7 @@ mod files;
 mod merged;
 mod packed;
 mod presence;
+mod probe;
 mod registrations;
 mod sweep;
 mod verify;
@@ -28,7 +29,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::signer::Signer;
-use object_store::{ObjectStore as Objects, ObjectStoreExt as _};
+use object_store::{ObjectStore as Objects, ObjectStoreExt as _, RetryConfig};
 use tokio::runtime::Runtime;
 use url::Url;
 
@@ -39,6 +40,7 @@ use sweep::DeletionLocks;
 
 pub use damage::KnownPacks;
 pub use packed::{PackAccess, StoredList};
+pub use probe::{ProbeFailure, StoreProbe};
 pub use registrations::Registration;
 pub use sweep::{GRACE_PERIOD, SweepOutcome};
 
@@ -51,9 +53,6 @@ const REFRESH_AGE: Duration = Duration::from_hours(7 * 24);
 
 /// Maximum number of concurrent requests for a single call.
 const MAX_CONCURRENT_REQUESTS: usize = 32;
-
-/// The time for which a failed request counts as the state of the store, unless another one follows.
-const FAILURE_MEMORY: Duration = Duration::from_mins(5);
 
 /// Parts of the URLs at which a client without credentials asks its cloud provider for some.
 const METADATA_PATHS: [&str; 4] =
@@ -69,8 +68,8 @@ pub struct ObjectStore {
     signer: Option<Arc<dyn Signer>>,
     /// The time at which `signer` has last failed.
     signing_failed: Mutex<Option<Instant>>,
-    /// The time and the error of the latest request, if it has failed.
-    last_failure: Mutex<Option<(Instant, String)>>,
+    /// The reason why the store is known to be unavailable.
+    outage: Mutex<Option<String>>,
     /// The path part of the store's URL.
     root: Path,
     /// The store's URL with passwords and options removed, for use in messages.
@@ -91,6 +90,14 @@ impl ObjectStore {
         url: &str,
         options: impl IntoIterator<Item = (String, String)>,
     ) -> Result<ObjectStore> {
+        ObjectStore::with_retries(url, options, RetryConfig::default())
+    }
+
+    fn with_retries(
+        url: &str,
+        options: impl IntoIterator<Item = (String, String)>,
+        retry: RetryConfig,
+    ) -> Result<ObjectStore> {
         let bad = |reason: String| Error::Address { url: without_secrets(url), reason };
         let parsed = Url::parse(url).map_err(|error| {
             bad(format!("invalid address of an object store ({error}); use an address such as s3://bucket/path"))
@@ -100,8 +107,8 @@ impl ObjectStore {
         if parsed.scheme() == "http" {
             options.push(("allow_http".into(), "true".into()));
         }
-        let connect::Connection { mut objects, signer, root } = connect::open(&parsed, options)
-            .map_err(|error| {
+        let connect::Connection { mut objects, signer, root } =
+            connect::open(&parsed, options, retry).map_err(|error| {
                 // The message can contain the address with its password.
                 bad(one_line(&error).replace(parsed.as_str(), &without_secrets(url)))
             })?;
@@ -118,7 +125,7 @@ impl ObjectStore {
             objects,
             signer,
             signing_failed: Mutex::default(),
-            last_failure: Mutex::default(),
+            outage: Mutex::default(),
             root,
             url: without_secrets(url),
             runtime: Some(runtime),
@@ -153,22 +160,21 @@ impl ObjectStore {
         let failed =
             |reason: String| Error::Remote { action: format!("{action} in {}", self.url), reason };
         let Some(runtime) = &self.runtime else { return Err(failed("the store is closed".into())) };
+        if let Some(reason) = self.outage.lock().unwrap_or_else(PoisonError::into_inner).clone() {
+            return Err(failed(reason));
+        }
         let (send, receive) = mpsc::sync_channel(1);
         runtime.handle().spawn(async move { send.send(work.await) });
-        let result = match receive.recv() {
+        match receive.recv() {
             Ok(Ok(done)) => Ok(done),
             Ok(Err(error)) => Err(failed(describe_failure(&error))),
             Err(_) => Err(failed("the request was aborted".into())),
-        };
-        *self.last_failure.lock().unwrap_or_else(PoisonError::into_inner) =
-            result.as_ref().err().map(|error| (Instant::now(), error.to_string()));
-        result
+        }
     }
 
-    /// Returns the error of the latest request, if it has failed in the last few minutes.
-    pub fn recent_failure(&self) -> Option<String> {
-        let failure = self.last_failure.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        failure.filter(|(time, _)| time.elapsed() < FAILURE_MEMORY).map(|(_, error)| error)
+    /// Makes all new requests fail immediately with this reason, until it is set to `None`.
+    pub fn set_outage(&self, reason: Option<String>) {
+        *self.outage.lock().unwrap_or_else(PoisonError::into_inner) = reason;
     }
 }
 
@@ -323,7 +329,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn missing_credentials_are_named_and_the_failure_is_remembered() {
+    fn missing_credentials_are_named() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = format!("http://{}", listener.local_addr().unwrap());
         std::thread::spawn(move || {
@@ -339,10 +345,8 @@ mod tests {
         ];
         let options = options.map(|(key, value)| (key.to_owned(), value.to_owned()));
         let store = ObjectStore::new("s3://bucket/files", options).unwrap();
-        assert_eq!(store.recent_failure(), None);
         let error = store.check_available().unwrap_err().to_string();
         assert!(error.contains("no credentials were found: set AWS_ACCESS_KEY_ID"), "{error}");
-        assert_eq!(store.recent_failure(), Some(error));
     }
 
     #[test]

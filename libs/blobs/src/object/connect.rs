@@ -8,7 +8,9 @@ use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::http::HttpBuilder;
 use object_store::path::Path;
 use object_store::signer::Signer;
-use object_store::{Certificate, ClientOptions, ObjectStore, ObjectStoreScheme, Result};
+use object_store::{
+    Certificate, ClientOptions, ObjectStore, ObjectStoreScheme, Result, RetryConfig,
+};
 use tenon_webclient::MachineCertificates;
 use url::{Position, Url};
 
@@ -28,7 +30,11 @@ pub(super) struct Connection {
 ///
 /// `object_store::parse_url_opts` has no option for certificates, and would trust only
 /// `SSL_CERT_FILE` if this variable is set.
-pub(super) fn open(url: &Url, options: Vec<(String, String)>) -> Result<Connection> {
+pub(super) fn open(
+    url: &Url,
+    options: Vec<(String, String)>,
+    retry: RetryConfig,
+) -> Result<Connection> {
     let (scheme, root) = ObjectStoreScheme::parse(url)?;
     let mut names = options.iter().map(|(key, _)| key.trim_start_matches("aws_"));
     let adds_headers = names.any(|name| HEADER_OPTIONS.iter().any(|part| name.starts_with(part)));
@@ -36,6 +42,7 @@ pub(super) fn open(url: &Url, options: Vec<(String, String)>) -> Result<Connecti
     macro_rules! build {
         ($builder:ty, $url:expr, $client:expr) => {{
             let mut builder = <$builder>::new().with_url($url).with_client_options($client);
+            builder = builder.with_retry(retry);
             for (key, value) in options {
                 if let Ok(key) = key.parse() {
                     builder = builder.with_config(key, value);
