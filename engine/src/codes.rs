@@ -17,6 +17,7 @@ pub const INFRA_CACHE: &str = "infra/cache"; // A cached result could not be use
 pub const INFRA_EXECUTOR: &str = "infra/executor"; // The executor of a custom task has failed too often in a row.
 pub const INFRA_NO_AGENT: &str = "infra/no-agent"; // The task waits, because no agent meets its requirements.
 pub const INFRA_NO_ROOM: &str = "infra/no-room"; // The task waits until a suitable agent has free capacity.
+pub const INFRA_NO_STORE: &str = "infra/no-store"; // The task waits until the cluster can restore or save its files again.
 pub const INFRA_STOPPED: &str = "infra/stopped"; // The agent stopped the attempt without a request.
 pub const INFRA_WORKSPACE_MERGE: &str = "infra/workspace-merge"; // The changes of earlier tasks to a workspace could not be merged.
 pub const QUOTA_CPU: &str = "quota/cpu"; // The task waits for the CPU quota of its namespace.

@@ -329,7 +329,10 @@ impl Run {
             }
             AttemptPhase::Waiting => {
                 let message = match &attempt.waits {
-                    Some(waits) if waits.reason.starts_with(QUOTA_REASON_PREFIX) => {
+                    Some(waits)
+                        if waits.reason.starts_with(QUOTA_REASON_PREFIX)
+                            || waits.reason == crate::codes::INFRA_NO_STORE =>
+                    {
                         waits.message.clone()
                     }
                     Some(waits) => format!("waits for an agent: {}", waits.message),

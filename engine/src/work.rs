@@ -160,6 +160,10 @@ pub struct Requirements {
     /// Whether the agent must be able to save only the changes of a claim.
     #[serde(skip)]
     pub saves_layers: bool,
+    /// What the attempt needs from the store of the cluster's files. The leader only sets it while the
+    /// store fails; see [`crate::Engine::store_use`].
+    #[serde(skip)]
+    pub store_use: StoreUse,
     /// The agents on which this attempt was interrupted by an infrastructure failure. Other agents
     /// are preferred.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
@@ -201,6 +205,21 @@ pub enum FileAffinity {
     Transfer(i64),
     /// As long as that agent is connected, because other ones cannot restore all files.
     WhileUp,
+}
+
+/// What an attempt needs from the store of the cluster's files. Caches do not count, because the
+/// attempt can run without them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum StoreUse {
+    #[default]
+    None,
+    /// The attempt restores snapshots, and saves nothing.
+    Restore {
+        /// The agent that already has all these files, and therefore needs no store.
+        except_on: Option<String>,
+    },
+    /// The attempt saves a workspace or artifacts.
+    Save,
 }
 
 impl Requirements {

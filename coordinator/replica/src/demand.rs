@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tenon_engine::Time;
+use tenon_engine::codes::INFRA_NO_STORE;
 use tenon_engine::work::{Requirements, Usage, Work};
 use tenon_proto::control::v1::Demand;
 
@@ -65,7 +66,8 @@ impl AgentSize {
 
 impl Workload {
     /// Copies the connected agents and the waiting tasks. Omits tasks that a new agent would not
-    /// help: those that wait for a quota, for files on a certain agent, or for Kubernetes.
+    /// help: those that wait for a quota, for the store, for files on a certain agent, or for
+    /// Kubernetes.
     pub fn collect(replica: &Replica, now: Time) -> Workload {
         let engine = replica.engine();
         let bound_claims: BTreeSet<_> = engine
@@ -77,7 +79,8 @@ impl Workload {
             let reason = engine.wait_reason(&attempt).unwrap_or_default();
             let is_pinned = requirements.home.is_some()
                 || requirements.shared.values().any(|claim| bound_claims.contains(claim));
-            let is_held = is_pinned || reason.starts_with(QUOTA_REASON_PREFIX);
+            let is_held =
+                is_pinned || reason.starts_with(QUOTA_REASON_PREFIX) || reason == INFRA_NO_STORE;
             (!is_held && !requirements.delegated).then_some((since, requirements))
         });
         let agents = replica.meta().agents.iter().filter(|(_, record)| record.is_up());

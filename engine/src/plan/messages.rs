@@ -218,15 +218,15 @@ fn refusal_message(
                 choose("has", "have")
             )
         }
-        PlacementObstacle::Closed(UnavailableReason::Docker) => {
-            format!("{} not reach {} Docker daemon", choose("does", "do"), choose("its", "their"))
+        PlacementObstacle::Closed(UnavailableReason::NotReady) => {
+            format!("{} not ready (`tenon agents list` shows why)", choose("is", "are"))
         }
         PlacementObstacle::Closed(closed) => {
             let why = match closed {
                 UnavailableReason::Cordoned => "cordoned",
                 UnavailableReason::Draining => "being drained",
                 UnavailableReason::Down
-                | UnavailableReason::Docker
+                | UnavailableReason::NotReady
                 | UnavailableReason::Disk { .. } => "disconnected",
             };
             format!("{} {why}", choose("is", "are"))

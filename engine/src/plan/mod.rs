@@ -30,7 +30,7 @@ use crate::work::{Requirements, Usage};
 use crate::{AttemptId, Time, codes};
 
 pub use affinity::{Expression, Preference, Term, preferences, required_terms};
-pub use board::{FILE_AFFINITY_MS, RESERVATION_DELAY_MS, Scheduler};
+pub use board::{FILE_AFFINITY_MS, RESERVATION_DELAY_MS, Scheduler, StoreState};
 pub use fit::PlacementObstacle;
 pub use queue::{Claimant, PRIORITY_POINT_MS, QueuePosition, in_turns, turn};
 pub use taints::{Effect, Taint, Toleration, tolerations};
@@ -108,8 +108,8 @@ pub enum UnavailableReason {
     Draining,
     /// The agent is disconnected.
     Down,
-    /// The agent cannot reach its Docker daemon.
-    Docker,
+    /// The agent reports a problem, for example that it cannot reach its Docker daemon.
+    NotReady,
     /// The disk of the agent is almost full.
     Disk {
         /// The free space on the agent's disk, in bytes.
@@ -186,6 +186,8 @@ pub struct WaitExplanation {
     pub position: QueuePosition,
     /// The quota for which the attempt waits. `None` if the attempt waits for an agent.
     pub quota: Option<QuotaWait>,
+    /// Whether the attempt waits for the store of the cluster's files, and not for an agent.
+    pub waits_for_store: bool,
 }
 
 /// The limit of a quota that makes an attempt wait.
@@ -211,6 +213,7 @@ impl WaitExplanation {
     /// Returns the reason as a stable code for programs, such as `infra/no-room` or `quota/cpu`.
     pub fn reason(&self) -> String {
         match (&self.quota, self.could_fit) {
+            _ if self.waits_for_store => codes::INFRA_NO_STORE.to_owned(),
             (Some(quota), _) => quota.resource.wait_reason().to_owned(),
             (None, true) => codes::INFRA_NO_ROOM.to_owned(),
             (None, false) => codes::INFRA_NO_AGENT.to_owned(),
@@ -226,7 +229,7 @@ impl std::fmt::Display for WaitExplanation {
             f.write_str(&quota.holders_clause())?;
         }
         let QueuePosition { ahead, waiting } = self.position;
-        if waiting > 1 {
+        if waiting > 1 && !self.waits_for_store {
             write!(f, "; {ahead} ahead of it in its namespace, {waiting} waiting in total")?;
         }
         Ok(())

@@ -405,6 +405,7 @@ fn requirements_of(plan: &Plan, priority: u8) -> Requirements {
         near: None,
         affinity_to_files: FileAffinity::default(),
         saves_layers: false,
+        store_use: crate::work::StoreUse::None,
         lost_on: BTreeSet::new(),
         affinity: required_terms(&template.affinity),
         preferences: preferences(&template.affinity),

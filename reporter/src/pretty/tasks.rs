@@ -185,8 +185,11 @@ impl Tasks {
         row.observe_sidecars(event);
         match event.kind {
             Kind::TaskQueued => {
-                let is_quota = event.reason.as_ref().is_some_and(|it| it.starts_with("quota/"));
-                let subject = if is_quota { "the quota of the namespace" } else { "an agent" };
+                let subject = match event.reason.as_deref().unwrap_or_default() {
+                    reason if reason.starts_with("quota/") => "the quota of the namespace",
+                    tenon_engine::codes::INFRA_NO_STORE => "the cluster's file store",
+                    _ => "an agent",
+                };
                 row.progress = Some(format!("waiting for {subject}"));
             }
             Kind::TaskMessage if event.warning().is_some() => {

@@ -33,6 +33,7 @@ impl Wait {
             "ConcurrencyLimit" => Some("wait for concurrency group"),
             "CoordinatorMemoryLimit" => Some("wait for memory"),
             codes::CACHE_EQUAL_TASK => Some("wait for identical task"),
+            codes::INFRA_NO_STORE => Some("wait for storage"),
             reason if reason.starts_with("Resolving") => Some("wait for remote references"),
             reason if reason.starts_with("quota/") => Some("wait for quota"),
             _ => None,

@@ -376,6 +376,7 @@ fn explain_event(
         Kind::TaskQueued if reason == tenon_engine::codes::CACHE_EQUAL_TASK => {
             ("queued", event.message.clone().unwrap_or_default())
         }
+        Kind::TaskQueued if reason == tenon_engine::codes::INFRA_NO_STORE => ("unplaced", cause),
         Kind::TaskQueued if reason.starts_with(QUOTA_REASON_PREFIX) => ("unplaced", cause),
         Kind::TaskQueued => ("unplaced", format!("waits for an agent: {cause}")),
         Kind::TaskRetry => ("queued", format!("failed and is retried: {cause}")),

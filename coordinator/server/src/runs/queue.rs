@@ -9,6 +9,7 @@ use serde::de::IntoDeserializer;
 use serde::de::value::StrDeserializer;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use tenon_engine::codes::INFRA_NO_STORE;
 use tenon_engine::plan::{Claimant, QUOTA_REASON_PREFIX, in_turns, turn};
 use tenon_engine::{RunId, Time};
 use tenon_fault::Result;
@@ -58,8 +59,8 @@ pub struct WaitingView {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub task_run: String,
     /// The reason for waiting: `agent` (no agent is free), `quota` (the namespace has reached a
-    /// limit), `approval` (a user must approve), `release` (a user must start the pending run) or
-    /// `runs` (other runs must end first).
+    /// limit), `storage` (the store for files fails), `approval` (a user must approve), `release` (a
+    /// user must start the pending run) or `runs` (other runs must end first).
     pub waits_for: String,
     /// The time when the wait began (RFC 3339).
     pub since: String,
@@ -164,6 +165,7 @@ fn collect_waiting(node: &Handle, caller: &Caller, until: Instant) -> Result<Que
         for task in tasks {
             let waits_for = match task.state.as_str() {
                 "unplaced" if task.wait_reason().starts_with(QUOTA_REASON_PREFIX) => "quota",
+                "unplaced" if task.wait_reason() == INFRA_NO_STORE => "storage",
                 "unplaced" => "agent",
                 "running" if approvals.contains_key(&task.task_run) => "approval",
                 _ => continue,

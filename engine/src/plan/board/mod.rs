@@ -8,6 +8,7 @@ mod claim_waits;
 mod quotas;
 mod reservations;
 mod round;
+mod store;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,6 +23,7 @@ use crate::{AttemptId, RunId, Time};
 
 pub use reservations::RESERVATION_DELAY_MS;
 pub use round::FILE_AFFINITY_MS;
+pub use store::StoreState;
 
 /// The scheduler with its current view of all agents and all waiting attempts.
 #[derive(Clone, Debug, Default)]
@@ -57,6 +59,7 @@ pub struct Scheduler {
     /// and may run elsewhere.
     elsewhere: Option<Time>,
     claim_waits: claim_waits::ClaimWaits,
+    store: StoreState,
 }
 
 /// An assignment of an attempt to an agent whose command has not been applied yet.
@@ -235,6 +238,17 @@ impl Scheduler {
         let (mut explanations, mut blockers) = (Vec::new(), BTreeMap::new());
         for attempt in attempts {
             let Some(waiting) = self.queue.get(attempt) else { continue };
+            if self.waits_for_store(&waiting.requirements) {
+                explanations.push(WaitExplanation {
+                    attempt: attempt.clone(),
+                    message: self.explain_store(),
+                    could_fit: false,
+                    position: self.queue.position(attempt),
+                    quota: None,
+                    waits_for_store: true,
+                });
+                continue;
+            }
             let requirements = self.with_claim_locations(attempt, &waiting.requirements);
             let seats = requirements.shared.iter();
             let seats =
@@ -259,7 +273,14 @@ impl Scheduler {
             }
             let position = self.queue.position(attempt);
             let attempt = attempt.clone();
-            explanations.push(WaitExplanation { attempt, message, could_fit, position, quota });
+            explanations.push(WaitExplanation {
+                attempt,
+                message,
+                could_fit,
+                position,
+                quota,
+                waits_for_store: false,
+            });
         }
         explanations
     }
@@ -279,6 +300,7 @@ impl Scheduler {
         if requirements.delegated {
             return self.with_cluster_label(attempt, requirements);
         }
+        let requirements = &self.pin_to_local_files(requirements);
         if requirements.claims.is_empty() {
             return requirements.clone();
         }

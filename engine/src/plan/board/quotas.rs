@@ -85,12 +85,16 @@ impl Scheduler {
         ledger.exceeded_with(charges.fold(Usage::default(), Usage::plus))
     }
 
-    /// Decides whether the quota of its namespace allows an attempt to start now.
+    /// Decides whether the quota of its namespace allows an attempt to start now. An attempt that waits
+    /// for the store is skipped, so that it blocks no others.
     pub(super) fn check_quota(
         &self,
         attempt: &AttemptId,
         requirements: &Arc<Requirements>,
     ) -> QuotaDecision {
+        if self.waits_for_store(requirements) {
+            return QuotaDecision::Skip;
+        }
         let Some((resource, _)) = self.exceeded_quota(attempt, requirements) else {
             return QuotaDecision::Allow;
         };

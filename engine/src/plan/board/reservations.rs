@@ -40,6 +40,7 @@ impl Scheduler {
             waiting.zip(agent).is_some_and(|(waiting, agent)| {
                 let needs = self.with_claim_locations(attempt, &waiting.requirements);
                 fit::check_idle_agent(agent, &needs).is_ok()
+                    && !self.waits_for_store(&needs)
                     && self.exceeded_quota(attempt, &needs).is_none()
             })
         };

@@ -10,7 +10,7 @@ use crate::plan::fit::{self, PlacementObstacle};
 use crate::plan::fleet::Candidates;
 use crate::plan::queue::{QueueKey, cost};
 use crate::plan::{Placement, UnavailableReason, WaitingAttempt};
-use crate::work::{FileAffinity, Requirements};
+use crate::work::{FileAffinity, Requirements, StoreUse};
 use crate::{AttemptId, RunId, Time};
 
 /// How long an attempt waits for the agent that already has its files if their size is unknown, in
@@ -134,7 +134,8 @@ impl Scheduler {
     /// Returns whether an attempt that needs the home of its run's claims could start on another agent
     /// if the run had separate workspaces.
     fn could_run_with_copies(&self, needs: &Requirements, wave: &mut SchedulingRound) -> bool {
-        if needs.delegated || needs.unsaved || !needs.shared.is_empty() {
+        let needs_store = needs.store_use != StoreUse::None;
+        if needs.delegated || needs.unsaved || !needs.shared.is_empty() || needs_store {
             return false;
         }
         let free = Arc::new(Requirements { home: None, apart: None, ..needs.clone() });
@@ -192,9 +193,9 @@ impl Scheduler {
         let is_up = match fit::check_idle_agent(agent, requirements) {
             Ok(()) => true,
             // The agent may be available again soon.
-            Err(PlacementObstacle::Closed(UnavailableReason::Down | UnavailableReason::Docker)) => {
-                false
-            }
+            Err(PlacementObstacle::Closed(
+                UnavailableReason::Down | UnavailableReason::NotReady,
+            )) => false,
             Err(_) => return None,
         };
         let wait_ms = match requirements.affinity_to_files {

@@ -275,10 +275,10 @@ fn a_lost_attempt_waits_for_its_backoff() {
 
 #[test]
 fn agents_without_a_docker_daemon_get_no_attempts() {
-    let gone = Agent { closed: Some(UnavailableReason::Docker), ..agent("a", 4, 0) };
+    let gone = Agent { closed: Some(UnavailableReason::NotReady), ..agent("a", 4, 0) };
     let agents = vec![gone.clone(), agent("b", 4, 3)];
     assert_eq!(placed(&plan(&snapshot(agents, vec![waiting(1, needs())]))), [(1, "b")]);
-    assert_eq!(why(vec![gone], needs()), "1 agent: 1 does not reach its Docker daemon");
+    assert_eq!(why(vec![gone], needs()), "1 agent: 1 is not ready (`tenon agents list` shows why)");
 }
 
 #[test]

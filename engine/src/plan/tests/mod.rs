@@ -4,6 +4,7 @@ mod clusters;
 mod examples;
 mod properties;
 mod quotas;
+mod store;
 
 use std::sync::Arc;
 

@@ -120,6 +120,7 @@ fn attempts() -> impl Strategy<Value = Vec<WaitingAttempt>> {
                     namespace: namespace.to_owned(),
                     affinity_to_files: crate::work::FileAffinity::default(),
                     saves_layers: false,
+                    store_use: crate::work::StoreUse::None,
                     node_selector: zone.map(label).into_iter().collect(),
                     images: BTreeSet::from_iter(images.into_iter().map(str::to_owned)),
                     claims: claim.map(str::to_owned).into_iter().collect(),

@@ -7,7 +7,8 @@ use crate::claims::{Claim, CopyRequest, Files};
 use crate::run::Run;
 use crate::shared::SharedClaims;
 use crate::taskrun::TaskRunState;
-use crate::work::{FileAffinity, Requirements};
+use crate::work::{FileAffinity, Requirements, StoreUse};
+use crate::{AttemptId, Engine};
 
 /// The assumed speed of a restore, in bytes per millisecond.
 const TRANSFER_BYTES_PER_MS: u64 = 50_000;
@@ -93,6 +94,36 @@ impl Run {
                 separate.any(|name| accesses.get(&**name).is_some_and(|access| access.writes));
         }
         Arc::new(needs)
+    }
+
+    /// Returns what an attempt needs from the store for its claims.
+    fn store_use_of_claims(
+        &self,
+        shared: &SharedClaims,
+        task_run: &TaskRunState,
+        saves_by_default: bool,
+    ) -> StoreUse {
+        let mut homes = BTreeSet::new();
+        let accesses = task_run.pod().map(|pod| self.claim_accesses(pod)).unwrap_or_default();
+        for (name, access) in accesses {
+            let is_separate = task_run.attempt.claims.starts.contains_key(name);
+            let held = shared.held(self.id(), &self.header.namespace, name);
+            let saves = held.map_or(self.materials.policy.snapshots, |claim| claim.saves);
+            if access.writes && (is_separate || saves.unwrap_or(saves_by_default)) {
+                return StoreUse::Save;
+            }
+            let Some(claim) = self.find_claim(shared, name) else { continue };
+            if self.snapshot_for_copy(shared, task_run, name).unwrap_or(claim.snapshot()).is_some()
+            {
+                homes.insert((!is_separate && !claim.home.is_empty()).then_some(&claim.home));
+            }
+        }
+        match homes.pop_first() {
+            Some(home) => {
+                StoreUse::Restore { except_on: home.filter(|_| homes.is_empty()).cloned() }
+            }
+            None => StoreUse::None,
+        }
     }
 
     /// Compares waiting for the agent that has an attempt's files with transferring them.
@@ -188,5 +219,19 @@ impl Run {
     /// Returns whether the previous home of a claim keeps its files until the new one has them.
     pub(crate) fn moves_claims_in_two_steps(&self) -> bool {
         self.header.has_rules_of_generation_17() && !self.materials.delegated
+    }
+}
+
+impl Engine {
+    /// Returns what a waiting attempt needs from the store of the cluster's files. `saves_by_default`
+    /// tells whether agents save claims for which neither the run nor the claim has a setting.
+    pub fn store_use(&self, attempt: &AttemptId, saves_by_default: bool) -> StoreUse {
+        let run = self.runs.get(&attempt.run).filter(|run| !run.materials.delegated);
+        let Some(run) = run else { return StoreUse::None };
+        let Some(task_run) = run.task_run(&attempt.task_run) else { return StoreUse::None };
+        if self.declared_artifacts(attempt).is_ok_and(|artifacts| !artifacts.is_empty()) {
+            return StoreUse::Save;
+        }
+        run.store_use_of_claims(&self.shared, task_run, saves_by_default)
     }
 }
