@@ -15,7 +15,7 @@ use tenon_client::connect::{MAX_MESSAGE, connect_for_session, random};
 use tenon_client::route::Route;
 use tenon_proto::agent::v1::agents_client::AgentsClient;
 use tenon_proto::agent::v1::{
-    AgentMessage, CoordinatorMessage, Goodbye, Heartbeat, Welcome, agent_message,
+    AgentMessage, CoordinatorMessage, DiskSpace, Goodbye, Heartbeat, Welcome, agent_message,
     coordinator_message,
 };
 use tenon_task::clock::now_ms;
@@ -371,10 +371,12 @@ async fn send_heartbeats(
 }
 
 fn heartbeat(sent_heartbeats: &SentHeartbeats, options: &ServeOptions) -> AgentMessage {
+    let disk = options.floor.fullest_disk();
     let heartbeat = Heartbeat {
         output_delay_ms: 0,
         disk_free_bytes: options.floor.free(),
-        not_ready_because: options.health.trouble(),
+        disk: disk.map(|disk| DiskSpace { free_bytes: disk.free, total_bytes: disk.total }),
+        not_ready_because: options.floor.not_ready_because(options.health.trouble()),
         waiting_for_store: options.store_waits.waiting_for_store(),
         number: sent_heartbeats.next(),
     };

@@ -82,7 +82,8 @@ fn agents_exchange_their_files_through_the_bucket() {
 
     cluster.gateway.take_requests();
     cluster.run(&check_on("a2", "unchanged"));
-    let requests = cluster.gateway.take_requests();
+    let mut requests = cluster.gateway.take_requests();
+    requests.retain(|request| !request.contains("/probes/"));
     assert!(requests.len() <= 10, "{requests:#?}");
 
     move_cached_directory(&cluster);

@@ -3,6 +3,7 @@
 mod consumers;
 mod interrupted_tasks;
 mod lost_files;
+mod store_outage;
 
 use std::fs;
 

@@ -9,8 +9,10 @@ use tenon_client::connect::urls;
 use tenon_client::{Client, Options};
 use tenon_fault::codes;
 use tenon_proto::control::v1::{
-    AddMemberRequest, ClusterStatus, InitRequest, Member, RemoveMemberRequest, TransferRequest,
+    AddMemberRequest, ClusterStatus, InitRequest, LostFiles, Member, RemoveMemberRequest, Storage,
+    TransferRequest,
 };
+use tenon_reporter::pretty::format_size;
 
 use crate::agents::format_labels;
 use crate::args::{ClusterCommand, Output};
@@ -165,8 +167,8 @@ async fn check_ready(remote: &Remote, output: Output) -> Result<Exit, Failure> {
 }
 
 /// Adds details to the status of a cluster that only its leader knows: the progress of the
-/// coordinators, and the connected agents. If the leader does not respond, the status stays as it
-/// is.
+/// coordinators, the agents, and the state of the store by which tasks are placed. If the leader does
+/// not respond, the status stays as it is.
 async fn add_leader_details(status: &mut ClusterStatus) {
     if status.role == "leader" || status.leader_url.is_empty() {
         return;
@@ -182,6 +184,8 @@ async fn add_leader_details(status: &mut ClusterStatus) {
         && theirs.role == "leader"
     {
         status.agents = theirs.agents;
+        status.disconnected_agents = theirs.disconnected_agents;
+        status.storage = theirs.storage.or(status.storage.take());
         status.members = theirs.members;
     }
 }
@@ -200,6 +204,7 @@ fn format_status(status: &ClusterStatus) -> String {
         "cluster {}  term {}  {leader}\n{} active runs  events {} to {}\n",
         status.cluster_id, status.term, status.active_runs, status.first_seq, status.last_seq
     );
+    text.extend(status.storage.as_ref().map(format_storage));
     if !status.ready {
         text.push_str(&format!(
             "{} is not ready: {}\n",
@@ -223,36 +228,71 @@ fn format_status(status: &ClusterStatus) -> String {
     text.push_str(&format_table(&["ID", "NODE", "ROLE", "STATE", "URL"], &members));
     for member in &status.members {
         if let Some(files) = member.files.as_ref().filter(|files| !files.problem.is_empty()) {
-            text.push_str(&format!(
-                "\n{} cannot store all files: {}\n",
-                member.name, files.problem
-            ));
+            let problem = format!("{} cannot store all files: {}", member.name, files.problem);
+            text.push_str(&format_problem(&problem));
         }
     }
-    let agents: Vec<[String; 5]> = status
+    text.push('\n');
+    text.push_str(&format_agents(status));
+    text
+}
+
+/// Formats the health of the store, and the number of objects whose files are lost.
+fn format_storage(storage: &Storage) -> String {
+    let mut text = format!("storage {}", storage.state);
+    if storage.state != "available" && !storage.url.is_empty() {
+        text.push_str(": tasks that need it wait");
+    }
+    text.push('\n');
+    let LostFiles { claims, artifacts, cached_tasks } = storage.lost.unwrap_or_default();
+    let lost = [(claims, "claim"), (artifacts, "artifact"), (cached_tasks, "cached task")];
+    let lost: Vec<String> = lost
+        .into_iter()
+        .filter(|(count, _)| *count > 0)
+        .map(|(count, noun)| format!("{count} {noun}{}", if count == 1 { "" } else { "s" }))
+        .collect();
+    if !lost.is_empty() {
+        text.push_str(&format!("files are lost: {}\n", lost.join(", ")));
+    }
+    text
+}
+
+/// Formats the table of all agents, followed by the problems of those that are not ready.
+fn format_agents(status: &ClusterStatus) -> String {
+    let rows: Vec<[String; 6]> = status
         .agents
         .iter()
+        .chain(&status.disconnected_agents)
         .map(|agent| {
+            let disk = agent.disk_free_bytes.zip(agent.disk_total_bytes);
             [
                 agent.name.clone(),
                 agent.state.clone(),
                 format!("{}/{}", agent.running, agent.slots),
+                disk.map(|(free, total)| format!("{}/{}", format_size(free), format_size(total)))
+                    .unwrap_or_default(),
                 agent.backends.join(","),
                 format_labels(&agent.labels),
             ]
         })
         .collect();
-    text.push('\n');
-    match agents.is_empty() {
-        true => text.push_str("no agents\n"),
-        false => {
-            text.push_str(&format_table(
-                &["AGENT", "STATE", "RUNNING", "BACKENDS", "LABELS"],
-                &agents,
-            ));
-        }
+    if rows.is_empty() {
+        return "no agents\n".to_owned();
+    }
+    let mut text =
+        format_table(&["AGENT", "STATE", "RUNNING", "DISK FREE", "BACKENDS", "LABELS"], &rows);
+    for agent in status.agents.iter().filter(|agent| !agent.not_ready_because.is_empty()) {
+        text.push_str(&format_problem(&format!(
+            "{} is not ready: {}",
+            agent.name, agent.not_ready_because
+        )));
     }
     text
+}
+
+/// Formats a problem as a paragraph of its own.
+fn format_problem(problem: &str) -> String {
+    format!("\n{}", terminal::indent_text(problem, 0))
 }
 
 /// Describes whether a member has the log and the files of the cluster.
@@ -283,7 +323,7 @@ fn format_member_state(status: &ClusterStatus, member: &Member) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tenon_proto::control::v1::MemberFiles;
+    use tenon_proto::control::v1::{Agent, MemberFiles};
 
     #[test]
     fn a_member_is_only_up_to_date_with_all_files() {
@@ -295,7 +335,7 @@ mod tests {
                 state: state.to_owned(),
                 copied_chunks: 1,
                 total_chunks: 4,
-                problem: String::new(),
+                ..MemberFiles::default()
             }),
             ..Member::default()
         };
@@ -310,6 +350,38 @@ mod tests {
             (Some("complete"), "up to date"),
         ] {
             assert_eq!(format_member_state(&status, &member(2, files)), expected);
+        }
+    }
+
+    #[test]
+    fn a_status_shows_the_store_lost_files_disks_and_agents_that_are_down() {
+        let agent = |name: &str, state: &str, disk: Option<u64>| Agent {
+            name: name.into(),
+            state: state.into(),
+            disk_free_bytes: disk,
+            disk_total_bytes: disk.map(|free| free * 2),
+            ..Agent::default()
+        };
+        let status = ClusterStatus {
+            cluster_id: "01JD0000000000000000000000".into(),
+            storage: Some(Storage {
+                state: "read-only".into(),
+                url: "s3://bucket".into(),
+                lost: Some(LostFiles { claims: 1, artifacts: 2, cached_tasks: 0 }),
+                ..Storage::default()
+            }),
+            agents: vec![agent("a1", "up", Some(100))],
+            disconnected_agents: vec![agent("a2", "down", None)],
+            ..ClusterStatus::default()
+        };
+        let text = format_status(&status);
+        for part in [
+            "storage read-only: tasks that need it wait\n",
+            "files are lost: 1 claim, 2 artifacts\n",
+            &format!("{}/{}\n", format_size(100), format_size(200)),
+            "a2     down",
+        ] {
+            assert!(text.contains(part), "{part} is not in {text}");
         }
     }
 

@@ -1,11 +1,10 @@
 //! The agents of the cluster, as returned by the API.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::{Stream, stream};
 use tenon_engine::Time;
 use tenon_engine::explain::{Explanation, TaskState};
-use tenon_engine::work::Usage;
 use tenon_fault::Result;
 use tenon_proto::agent::v1::MemberAddresses;
 use tenon_proto::control::v1::{Agent, AgentAttempt};
@@ -53,10 +52,10 @@ pub(crate) fn connected_agents(coordinator: &Coordinator) -> Vec<Agent> {
     if !coordinator.is_leading() {
         return list_agents(coordinator, AgentRecord::is_up);
     }
-    let (meta, used) = (coordinator.replica().meta(), coordinator.replica().engine().used());
+    let meta = coordinator.replica().meta();
     let known = coordinator.agents().filter_map(|hello| {
         let record = meta.agents.get(&hello.name).filter(|record| !record.removed)?;
-        let mut agent = to_api_agent(&hello.name, record, used);
+        let mut agent = to_api_agent(coordinator, &hello.name, record);
         if !record.is_up() {
             // The agent has just connected, and is not marked as up in the replicated state yet.
             agent.state = "up".to_owned();
@@ -64,6 +63,14 @@ pub(crate) fn connected_agents(coordinator: &Coordinator) -> Vec<Agent> {
         Some(agent)
     });
     known.collect()
+}
+
+/// Returns the agents that were lost or have stopped, and have not connected again.
+pub(crate) fn disconnected_agents(coordinator: &Coordinator) -> Vec<Agent> {
+    let connected: BTreeSet<&String> = coordinator.agents().map(|hello| &hello.name).collect();
+    let mut agents = list_agents(coordinator, |record| record.down && !record.removed);
+    agents.retain(|agent| !connected.contains(&agent.name));
+    agents
 }
 
 /// Extends the explanation of each task whose agent is not ready with the reason why.
@@ -88,14 +95,13 @@ pub(crate) fn explain_agents(
 fn list_agents(coordinator: &Coordinator, which: fn(&AgentRecord) -> bool) -> Vec<Agent> {
     let replica = coordinator.replica();
     let known = replica.meta().agents.iter().filter(|(_, record)| which(record));
-    let used = replica.engine().used();
-    known.map(|(name, record)| to_api_agent(name, record, used)).collect()
+    known.map(|(name, record)| to_api_agent(coordinator, name, record)).collect()
 }
 
 fn find_agent(coordinator: &Coordinator, name: &str) -> Option<Agent> {
     let replica = coordinator.replica();
     let record = replica.meta().agents.get(name).filter(|record| !record.removed)?;
-    let mut agent = to_api_agent(name, record, replica.engine().used());
+    let mut agent = to_api_agent(coordinator, name, record);
     let here = replica.engine().placed().filter(|(_, at)| *at == name);
     agent.attempts = here
         .map(|(attempt, _)| AgentAttempt {
@@ -109,8 +115,9 @@ fn find_agent(coordinator: &Coordinator, name: &str) -> Option<Agent> {
 }
 
 /// Converts an agent to the type that the API returns.
-fn to_api_agent(name: &str, record: &AgentRecord, used: &BTreeMap<String, Usage>) -> Agent {
-    let used = used.get(name).copied().unwrap_or_default();
+fn to_api_agent(coordinator: &Coordinator, name: &str, record: &AgentRecord) -> Agent {
+    let used = coordinator.replica().engine().used().get(name).copied().unwrap_or_default();
+    let disk = coordinator.agent_disk(name);
     let offer = record.offer.clone();
     let deadline = record.drain.and_then(|drain| drain.deadline);
     Agent {
@@ -134,6 +141,8 @@ fn to_api_agent(name: &str, record: &AgentRecord, used: &BTreeMap<String, Usage>
         software: offer.software,
         incarnation: record.incarnation.clone(),
         attempts: Vec::new(),
+        disk_free_bytes: disk.map(|disk| disk.free_bytes),
+        disk_total_bytes: disk.map(|disk| disk.total_bytes),
     }
 }
 

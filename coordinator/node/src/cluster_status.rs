@@ -11,12 +11,12 @@ use tenon_replica::entry;
 use tenon_replica::metrics::Gauges;
 
 use super::Handle;
-use super::agents::connected_agents;
+use super::agents::{connected_agents, disconnected_agents};
 use crate::api_types;
 
 /// The maximum number of Raft log entries that a follower may lag behind and still count as ready.
 const MAX_READY_LAG: u64 = 1000;
-/// The timeout for reading the list of agents for the cluster status.
+/// The timeout for reading the agents and the lost files for the cluster status.
 const AGENTS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Whether a coordinator can serve requests.
@@ -51,9 +51,16 @@ impl Handle {
                 ..ClusterStatus::default()
             };
         };
-        let look = self.query(|it| (connected_agents(it), it.executors()));
-        let (agents, executors) =
-            tokio::time::timeout(AGENTS_TIMEOUT, look).await.ok().flatten().unwrap_or_default();
+        let look = self.query(|coordinator| {
+            (
+                connected_agents(coordinator),
+                disconnected_agents(coordinator),
+                coordinator.executors(),
+            )
+        });
+        let look = async { tokio::join!(look, self.count_lost_files()) };
+        let (seen, lost) = tokio::time::timeout(AGENTS_TIMEOUT, look).await.unwrap_or_default();
+        let (agents, disconnected_agents, executors) = seen.unwrap_or_default();
         let (raft, state) = (member.standing.raft(), member.standing.state());
         let members = member.members.borrow().clone();
         let mut members: Vec<Member> = members
@@ -84,6 +91,8 @@ impl Handle {
             protocol,
             generation: GENERATION,
             executors,
+            storage: Some(self.storage_status(&member, lost)),
+            disconnected_agents,
             ready,
             not_ready_because,
         }
@@ -154,6 +163,7 @@ impl Handle {
             cached_directory_bytes: state.cached_directories.1,
             blob_chunks,
             blob_bytes,
+            store_state: self.shared.store_health.current().state,
         }
     }
 

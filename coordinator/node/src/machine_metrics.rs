@@ -50,6 +50,7 @@ impl Handle {
                     .count_connections_with_warnings(self.as_cluster())
                     .await
                     .unwrap_or(0),
+                lost_files: self.count_lost_files().await,
                 certificates: expiry_seconds(&self.certificate_expiries()),
                 last_backup: self.last_backup().await.unwrap_or_else(|error| {
                     tracing::debug!(%error, "cannot read the time of the last backup");

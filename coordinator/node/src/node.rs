@@ -105,6 +105,7 @@ pub(crate) struct Shared {
     pub(crate) empty_trust: TrustView,
     pub(crate) chunk_peers: blobs::PeerConnections,
     pub(crate) copy_progress: blobs::CopyProgress,
+    pub(crate) store_health: blobs::StoreHealth,
     /// The pauses of the namespaces that have started costly runs.
     pub(crate) start_pauses: crate::start_pauses::StartPauses,
     /// Locked while the node copies missing chunks.
@@ -200,6 +201,7 @@ impl Node {
             empty_trust: TrustView::default(),
             chunk_peers: blobs::PeerConnections::default(),
             copy_progress: blobs::CopyProgress::default(),
+            store_health: blobs::StoreHealth::default(),
             start_pauses: crate::start_pauses::StartPauses::default(),
             copying_chunks: tokio::sync::Mutex::default(),
             first_check: blobs::FirstCheck::default(),
@@ -439,6 +441,7 @@ impl Shared {
         self.became_member.send_replace(true);
         self.runtime.spawn(blobs::maintain_chunks(Arc::downgrade(self)));
         self.runtime.spawn(blobs::watch_files(Arc::downgrade(self)));
+        self.runtime.spawn(blobs::watch_store(Arc::downgrade(self)));
         self.runtime.spawn(blobs::serve_merges(Arc::downgrade(self)));
         self.runtime.spawn(retention::delete_old_runs(Arc::downgrade(self)));
         self.runtime.spawn(command_support::watch_members(Arc::downgrade(self)));

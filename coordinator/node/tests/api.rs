@@ -320,6 +320,26 @@ async fn only_a_disconnected_agent_can_be_removed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_attempt_that_waits_for_the_store_occupies_no_slot() {
+    let mut nodes = cluster(1).await;
+    let node = &nodes[0];
+    let one_slot = Hello { slots: 1, ..hello("a1", "x") };
+    let mut agent = TestAgent::dial(&node.url, one_slot).await.unwrap();
+    node.submit().await;
+    agent.next_attempt().await;
+    let second = node.submit().await;
+    wait_until("the reason why it waits", async || {
+        let explained = node.get(&format!("/v1/runs/{second}/explain")).await;
+        explained.text().contains("no free slot").then_some(())
+    })
+    .await;
+    let heartbeat = Heartbeat { number: 1, waiting_for_store: 1, ..Heartbeat::default() };
+    agent.say(Says::Heartbeat(heartbeat)).await;
+    assert_eq!(agent.next_attempt().await.run_id, second);
+    stop(&mut nodes).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn agents_that_are_not_ready_get_no_tasks() {
     let mut nodes = cluster(3).await;
     let leads = find_leader(&nodes).await;
@@ -351,7 +371,7 @@ async fn agents_that_are_not_ready_get_no_tasks() {
     let run = other.submit().await;
     wait_until("the reason why it waits", async || {
         let explained = node.get(&format!("/v1/runs/{run}/explain")).await.text().to_owned();
-        explained.contains("1 does not reach its Docker daemon").then_some(())
+        explained.contains("1 is not ready").then_some(())
     })
     .await;
     agent.say(beat(2, "")).await;

@@ -5,6 +5,10 @@ use std::path::{Path, PathBuf};
 
 pub use tenon_journal::disk::Space as Disk;
 
+/// The number of free inodes that the agent needs on each disk. On a tiny disk, a twentieth of all
+/// inodes is enough.
+const MIN_FREE_INODES: u64 = 1000;
+
 /// The default sockets and the default data directory of a containerd that was installed separately
 /// from Docker.
 const SYSTEM_CONTAINERD: ([&str; 2], &str) = (
@@ -45,8 +49,33 @@ impl FreeSpaceLimit {
         if self.bytes == 0 {
             return None;
         }
-        self.places.iter().filter_map(|place| Some(Disk::for_path(place).ok()?.free)).min()
+        Some(self.fullest_disk()?.free)
     }
+
+    /// Returns the disk with the least free space, or `None` if no disk can be read.
+    pub fn fullest_disk(&self) -> Option<Disk> {
+        let disks = self.places.iter().filter_map(|place| Disk::for_path(place).ok());
+        disks.min_by_key(|disk| disk.free)
+    }
+
+    /// Returns why the agent accepts no new work: the backend's `trouble`, or else a disk without free
+    /// inodes. Empty if the agent is ready.
+    pub fn not_ready_because(&self, trouble: String) -> String {
+        let is_exhausted = |place: &&PathBuf| {
+            rustix::fs::statvfs(*place).is_ok_and(|disk| lacks_inodes(disk.f_favail, disk.f_files))
+        };
+        match self.places.iter().find(is_exhausted) {
+            Some(place) if trouble.is_empty() => {
+                format!("the disk of {} has too few free inodes; delete files", place.display())
+            }
+            _ => trouble,
+        }
+    }
+}
+
+/// File systems that allocate inodes on demand report a `total` of 0, and never lack them.
+fn lacks_inodes(free: u64, total: u64) -> bool {
+    free < MIN_FREE_INODES.min(total / 20)
 }
 
 #[cfg(test)]
@@ -68,6 +97,19 @@ mod tests {
             (&new, own, "/data/docker/containerd/daemon"),
         ] {
             assert_eq!(images_below(root, driver, socket), Path::new(expected));
+        }
+    }
+
+    #[test]
+    fn only_a_disk_with_a_fixed_number_of_inodes_can_lack_them() {
+        for (free, total, expected) in [
+            (0, 0, false),
+            (999, 1 << 20, true),
+            (1000, 1 << 20, false),
+            (0, 500, true),
+            (400, 500, false),
+        ] {
+            assert_eq!(lacks_inodes(free, total), expected, "{free} of {total}");
         }
     }
 

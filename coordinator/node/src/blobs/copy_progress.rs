@@ -59,7 +59,7 @@ impl CopyProgress {
 
     pub(super) fn set_copying(&self, check: u64, copied_chunks: u64, total_chunks: u64) {
         let state = COPYING.to_owned();
-        let files = MemberFiles { state, copied_chunks, total_chunks, problem: String::new() };
+        let files = MemberFiles { state, copied_chunks, total_chunks, ..MemberFiles::default() };
         self.lock().latest = Some((check, files));
     }
 

@@ -12,6 +12,7 @@ use std::time::Duration;
 use tenon_blobs::{ChunkId, SnapshotId};
 use tenon_consensus::Role;
 use tenon_fault::Result;
+use tenon_proto::control::v1::LostFiles;
 use tenon_replica::Coordinator;
 use tenon_replica::artifacts::ArtifactFilter;
 use tenon_replica::command::MarkFiles;
@@ -163,6 +164,21 @@ impl Handle {
             let mut has_ended = self.shared.first_check.0.subscribe();
             _ = timeout(FIRST_CHECK_TIMEOUT, has_ended.wait_for(|ended| *ended)).await.is_ok();
         }
+    }
+
+    /// Counts the claims, artifacts and cached tasks that are marked as lost. Returns `None` if the
+    /// node has stopped or belongs to no cluster.
+    pub(crate) async fn count_lost_files(&self) -> Option<LostFiles> {
+        let count = |coordinator: &Coordinator| {
+            let engine = coordinator.replica().engine();
+            let claims = engine.shared_claims().filter(|(_, claim)| claim.lost.is_some());
+            let tasks = engine.cached_results().filter(|result| !result.lost.is_empty());
+            (claims.count() as u64, tasks.count() as u64)
+        };
+        let (claims, cached_tasks) = self.query(count).await?;
+        let artifacts = &self.member()?.artifacts;
+        let lost = artifacts.list(ArtifactFilter::default(), usize::MAX, &|artifact| artifact.lost);
+        Some(LostFiles { claims, artifacts: lost.len() as u64, cached_tasks })
     }
 
     /// Returns the snapshots that are marked as lost.

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use tenon_engine::plan::StoreState;
 use tenon_fault::{Fault, Result, codes};
 use tenon_proto::agent::v1::ChunkIds;
 use tenon_proto::control::v1::{Member, MemberFiles};
@@ -56,17 +57,25 @@ impl Handle {
         join_all(queries).await;
     }
 
-    /// Returns the state of this node's files. A status also shows an object store that fails now.
+    /// Returns the state of this node's files. A status also shows a store that fails now.
     pub(super) fn report_own_files(&self, check: u64) -> MemberFiles {
         let files = self.shared.copy_progress.report(check);
-        // The message of a failed check also says what to do.
-        let member = self.member().filter(|_| check == ANY_CHECK && files.state != FAILED);
-        match member.and_then(|member| member.blobs.shared()?.recent_failure()) {
-            Some(problem) => {
-                MemberFiles { state: FAILED.to_owned(), problem, ..Default::default() }
-            }
-            None => files,
+        let store = self.shared.store_health.current();
+        if check != ANY_CHECK || store.state == StoreState::Available {
+            return files;
         }
+        // The message of a failed check also says what to do.
+        let problem = if files.state == FAILED { files.problem } else { store.problem };
+        MemberFiles { state: FAILED.to_owned(), problem, store_fails: true, ..Default::default() }
+    }
+
+    /// Returns `false` if so many voters report a failing store that no majority is left.
+    pub(super) async fn can_majority_store_files(&self) -> bool {
+        let Ok((_, voters)) = self.voters() else { return true };
+        let replies =
+            join_all(voters.iter().map(|voter| self.query_files(*voter, ANY_CHECK))).await;
+        let failing = replies.into_iter().flatten().flatten().filter(|files| files.store_fails);
+        failing.count() * 2 < voters.len().max(1)
     }
 
     /// Waits until a majority of the other `voters` has all files, so that the member `leaving`

@@ -4,7 +4,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
-use tenon_blobs::{ChunkStore, Error, MergedSnapshot, ObjectStore, SnapshotId};
+use tenon_blobs::{ChunkStore, Error, MergedSnapshot, ObjectStore, PackAccess, SnapshotId};
 use tenon_common::merges;
 use tenon_engine::claims::MergeJob;
 use tenon_service::with_permit;
@@ -19,7 +19,8 @@ use crate::node::Shared;
 const MAX_MERGES: usize = 2;
 /// The number of layers whose roots are fetched at a time.
 const MAX_CONCURRENT_FETCHES: usize = 16;
-/// The time for which a merge is repeated while the store is unavailable.
+/// The time for which a failing merge is repeated. It does not pass while the probes show that the
+/// object store fails.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
 /// The interval between these attempts.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -41,7 +42,15 @@ async fn merge_with_retries(
 ) -> Result<MergedSnapshot, String> {
     let mut deadline = None;
     // A node that is stopping leaves the merge to the next leader.
-    while let Some((handle, _)) = Handle::if_running(&node) {
+    while let Some(handle) = Handle::if_running(&node).map(|(handle, _)| handle) {
+        let is_outage =
+            handle.has_object_store() && handle.require_object_store(PackAccess::Write).is_err();
+        if is_outage && deadline.is_some() {
+            deadline = Some(Instant::now() + RETRY_TIMEOUT);
+            drop(handle);
+            sleep(RETRY_INTERVAL).await;
+            continue;
+        }
         let reason = match with_permit(&permits, handle.merge_and_store(job.clone())).await {
             Ok(Ok(merged)) => return Ok(merged),
             Ok(Err(error @ (Error::Missing { .. } | Error::Damaged { .. }))) => {

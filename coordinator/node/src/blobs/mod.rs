@@ -23,6 +23,7 @@ mod owners;
 mod packs;
 mod presence;
 mod receipts;
+mod store_health;
 mod stores;
 mod tickets;
 mod verification;
@@ -33,7 +34,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use tenon_blobs::{ChunkId, EncodedChunk, Error, SnapshotId};
+use tenon_blobs::{ChunkId, EncodedChunk, Error, PackAccess, SnapshotId};
 use tenon_fault::{Fault, Result, codes};
 use tenon_proto::agent::v1::{ChunkIds, Chunks};
 use tenon_proto::raft::v1::chunks_request::Ask;
@@ -55,6 +56,7 @@ pub(crate) use merges::serve_merges;
 pub(crate) use owners::snapshots_of;
 pub use packs::Commit;
 pub use receipts::Holder;
+pub(crate) use store_health::{StoreHealth, watch_store};
 pub(crate) use stores::Stores;
 pub(crate) use verification::Verifications;
 
@@ -162,6 +164,7 @@ impl Handle {
     /// chunks match their IDs.
     pub async fn put_chunks(&self, chunks: Vec<EncodedChunk>) -> Result<()> {
         if self.require_member()?.blobs.shared().is_some() {
+            self.require_object_store(PackAccess::Write)?;
             return self.with_stores(move |stores| stores.current.chunks().put(&chunks)).await;
         }
         let (me, voters) = self.voters()?;

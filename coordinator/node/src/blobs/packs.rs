@@ -109,6 +109,7 @@ impl Handle {
         access: PackAccess,
         names: Vec<PackName>,
     ) -> Result<PackGrants> {
+        self.require_object_store(access)?;
         let tickets = self.tickets(holder, access)?;
         let grants = self.with_object_store(move |store| {
             let urls = store.sign_packs(&names, access, GRANT_LIFETIME).unwrap_or_else(|error| {
@@ -144,6 +145,7 @@ impl Handle {
         content: Bytes,
     ) -> Result<()> {
         let name = self.check_ticket(holder, PackAccess::Write, ticket)?;
+        self.require_object_store(PackAccess::Write)?;
         self.with_object_store(move |store| store.write_pack(name, content)).await
     }
 
@@ -196,6 +198,7 @@ impl Handle {
             _ => Ok(()),
         };
         check_source().await?;
+        self.require_object_store(PackAccess::Write)?;
         self.with_object_store(move |store| store.write_list(&list, new_name())).await?;
         // A garbage collection that has not seen the new list began before this check, and has
         // therefore kept the packs of the source.

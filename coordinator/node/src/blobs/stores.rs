@@ -18,7 +18,7 @@ use crate::NodeOptions;
 
 /// The disk space, in bytes, reserved for the Raft log and the event log. Workspace chunks may not
 /// use it.
-const MIN_FREE_BYTES: u64 = 1 << 30;
+pub(super) const MIN_FREE_BYTES: u64 = 1 << 30;
 /// The folder of the local store in the data directory.
 const LOCAL_STORE: &str = "blobs";
 /// The file in the data directory that lists the current and the previous object stores, with one

@@ -108,6 +108,7 @@ fn list_agents(coordinator: &Coordinator) -> Vec<AgentSample> {
                 && !record.cordoned,
             slots: record.offer.slots,
             running_tasks: used.get(name).map_or(0, |used| used.attempts),
+            disk: coordinator.agent_disk(name),
         })
         .collect()
 }

@@ -405,6 +405,7 @@ impl Coordinator {
 
     pub(super) fn do_leader_work(&mut self) -> Result<()> {
         self.duties.load_quotas(&self.replica)?;
+        self.duties.set_store_state(self.store_state);
         let mut messages = Vec::new();
         let mut changed = self.duties.take_changed();
         changed.extend(std::mem::take(&mut self.duties.pass_budget).postponed);

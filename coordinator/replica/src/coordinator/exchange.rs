@@ -230,6 +230,8 @@ pub enum Input {
     /// The write requested by [`Output::WriteState`] for this log index has finished, successfully
     /// or not.
     StateWritten(u64),
+    /// The health of the store for the cluster's files has changed.
+    StoreState(tenon_engine::plan::StoreState),
     /// The wakeup time requested by [`super::Coordinator::next_wakeup`] has been reached, or an
     /// [`IndexJob`] has finished.
     Wake,

@@ -29,9 +29,10 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use tenon_engine::plan::StoreState;
 use tenon_engine::{AttemptId, RunId, Time};
 use tenon_journal::disk::Disk;
-use tenon_proto::agent::v1::{Goodbye, Hello, coordinator_message};
+use tenon_proto::agent::v1::{DiskSpace, Goodbye, Hello, coordinator_message};
 
 pub use clock::{CLOCK_TOLERANCE_MS, ClockComparison};
 pub use exchange::{
@@ -109,6 +110,8 @@ pub struct Coordinator {
     /// The time of the monotonic clock when the latest input was processed.
     steady: u64,
     search_allowances: SearchAllowances,
+    /// The health of the store for the cluster's files. It is not replicated.
+    store_state: StoreState,
 }
 
 /// A client's read request that is waiting for a majority's confirmation or for more log entries to
@@ -184,6 +187,7 @@ impl Coordinator {
             wall: Time(0),
             steady: 0,
             search_allowances: SearchAllowances::default(),
+            store_state: StoreState::Available,
         }
     }
 
@@ -195,6 +199,11 @@ impl Coordinator {
     /// Returns the agents that are connected to this coordinator.
     pub fn agents(&self) -> impl Iterator<Item = &Hello> {
         self.duties.agents()
+    }
+
+    /// Returns the space on the fullest disk of an agent. Only the leader knows it.
+    pub fn agent_disk(&self, agent: &str) -> Option<DiskSpace> {
+        self.duties.agent_disk(agent)
     }
 
     /// Explains why each of a run's waiting attempts has not been assigned to an agent.
@@ -305,6 +314,7 @@ impl Coordinator {
                 self.finish_persist()?;
             }
             Input::StateWritten(_) => {}
+            Input::StoreState(state) => self.store_state = state,
             Input::Wake => {}
         }
         Ok(())

@@ -32,7 +32,7 @@ use tenon_engine::cluster_run::DelegatedTask;
 use tenon_engine::command::CancelMode;
 use tenon_engine::custom::{Decision, ExecutorResponse};
 use tenon_engine::origin::RunPool;
-use tenon_engine::plan::{Packing, Scheduler, WaitingAttempt};
+use tenon_engine::plan::{Packing, Scheduler, StoreState, WaitingAttempt};
 use tenon_engine::report::Outcome;
 use tenon_engine::work::Work;
 use tenon_engine::{AttemptId, Engine, Report, RunId};
@@ -370,6 +370,10 @@ impl LeaderDuties {
                         requirements.saves_layers = false;
                         requirements.cpu_millis = 0;
                         requirements.memory_bytes = 0;
+                    }
+                    if self.board.store_state() != StoreState::Available {
+                        Arc::make_mut(&mut requirements).store_use =
+                            engine.store_use(&attempt, self.saves_claims);
                     }
                     waiting.push(WaitingAttempt { attempt, since, not_before, requirements });
                 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use tenon_engine::plan::{ClaimLocation, Placement, WaitExplanation, WaitingAttempt};
+use tenon_engine::plan::{ClaimLocation, Placement, StoreState, WaitExplanation, WaitingAttempt};
 use tenon_engine::shared::UnusedDirectory;
 use tenon_engine::{AttemptId, Engine, RunId, Time};
 use tenon_proto::agent::v1::EndRun;
@@ -38,6 +38,15 @@ impl LeaderDuties {
         }
         if !now.is_empty() {
             self.waiting.insert(run, now);
+        }
+    }
+
+    /// Tells the scheduler the health of the store. After a change, the waiting attempts are checked
+    /// again, because their use of the store is only determined while it fails.
+    pub(crate) fn set_store_state(&mut self, state: StoreState) {
+        if self.board.store_state() != state {
+            self.board.set_store_state(state);
+            self.changed.extend(self.waiting.keys());
         }
     }
 

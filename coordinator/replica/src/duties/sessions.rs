@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tenon_engine::command::CancelMode;
 use tenon_engine::plan::{self, Taint, UnavailableReason};
 use tenon_engine::{AttemptId, Engine, RunId};
-use tenon_proto::agent::v1::{Heartbeat, Hello};
+use tenon_proto::agent::v1::{DiskSpace, Heartbeat, Hello};
 
 use super::{Agents, LeaderDuties, SessionId};
 use crate::coordinator::LeaseTerms;
@@ -34,6 +34,8 @@ pub(super) struct Session {
     heartbeat: Option<u64>,
     /// The number of attempts that only wait for the store, according to the latest heartbeat.
     waiting_for_store: u32,
+    /// The fullest disk of the agent, according to the latest heartbeat.
+    disk: Option<DiskSpace>,
     pub(super) sent: BTreeMap<RunId, SentMessages>,
 }
 
@@ -52,7 +54,7 @@ pub(super) struct SentMessages {
 /// available, or its disk is nearly full. Returns `None` if the agent is ready.
 fn find_closed_reason(hello: &Hello) -> Option<UnavailableReason> {
     if !hello.not_ready_because.is_empty() {
-        return Some(UnavailableReason::Docker);
+        return Some(UnavailableReason::NotReady);
     }
     let (free, floor) = (hello.disk_free_bytes?, hello.disk_floor_bytes);
     (free < floor).then_some(UnavailableReason::Disk { free, floor })
@@ -91,6 +93,7 @@ impl LeaderDuties {
             proposed_state: None,
             heartbeat: None,
             waiting_for_store: 0,
+            disk: None,
             sent: BTreeMap::new(),
             hello,
         };
@@ -150,6 +153,7 @@ impl LeaderDuties {
     ) -> Option<(&Hello, LeaseTerms)> {
         let session = self.by_id_mut(id)?;
         let before = not_ready_because(&session.hello);
+        session.disk = heartbeat.disk;
         session.hello.disk_free_bytes = heartbeat.disk_free_bytes;
         session.hello.not_ready_because.clone_from(&heartbeat.not_ready_because);
         let now = not_ready_because(&session.hello);
@@ -206,6 +210,11 @@ impl LeaderDuties {
     /// Returns the session of an agent, or `None` if the agent is not connected.
     pub(crate) fn session(&self, agent: &str) -> Option<SessionId> {
         self.sessions.get(agent).map(|session| session.id)
+    }
+
+    /// Returns the space on the fullest disk of a connected agent, if the agent reports it.
+    pub(crate) fn agent_disk(&self, agent: &str) -> Option<DiskSpace> {
+        self.sessions.get(agent)?.disk
     }
 
     /// Returns the hello messages of all connected agents.

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::{AsyncInstrument, Meter};
+use tenon_proto::agent::v1::DiskSpace;
 
 use super::lock;
 use super::names::MAX_NAMED_SERIES;
@@ -26,6 +27,8 @@ pub struct AgentSample {
     pub accepts_tasks: bool,
     pub slots: u32,
     pub running_tasks: u32,
+    /// The agent's fullest disk, if it reports one.
+    pub disk: Option<DiskSpace>,
 }
 
 /// The sums of the agents that share their labels.
@@ -35,15 +38,29 @@ struct Totals {
     states: [u64; 3],
     slots: u64,
     running_tasks: u64,
+    /// The disk with the least free space.
+    disk: Option<DiskSpace>,
 }
 
-type GaugeDefinition = (&'static str, &'static str, fn(&Totals) -> u64);
+type GaugeDefinition = (&'static str, &'static str, fn(&Totals) -> Option<u64>);
 
-const GAUGES: [GaugeDefinition; 2] = [
-    ("tenon_fleet_slots", "Slots of the connected agents; only on the leader", |it| it.slots),
-    ("tenon_fleet_running_tasks", "Tasks on the connected agents; only on the leader", |it| {
-        it.running_tasks
+const GAUGES: [GaugeDefinition; 4] = [
+    ("tenon_fleet_slots", "Slots of the connected agents; only on the leader", |totals| {
+        Some(totals.slots)
     }),
+    ("tenon_fleet_running_tasks", "Tasks on the connected agents; only on the leader", |totals| {
+        Some(totals.running_tasks)
+    }),
+    (
+        "tenon_fleet_disk_free_bytes",
+        "Free space on the fullest disk of an agent or pool; only on the leader",
+        |totals| Some(totals.disk?.free_bytes),
+    ),
+    (
+        "tenon_fleet_disk_size_bytes",
+        "Total size of the fullest disk of an agent or pool; only on the leader",
+        |totals| Some(totals.disk?.total_bytes),
+    ),
 ];
 
 /// The latest measurement of the agents, by the labels `agent` and `pool`.
@@ -57,7 +74,9 @@ impl FleetGauges {
             let groups = Arc::clone(&gauges.0);
             let observe = move |gauge: &dyn AsyncInstrument<u64>| {
                 for (key, totals) in lock(&groups).iter() {
-                    gauge.observe(value(totals), &labels(key));
+                    if let Some(value) = value(totals) {
+                        gauge.observe(value, &labels(key));
+                    }
                 }
             };
             meter.u64_observable_gauge(name).with_description(help).with_callback(observe).build();
@@ -102,6 +121,8 @@ impl FleetGauges {
             if agent.is_connected {
                 totals.slots += u64::from(agent.slots);
                 totals.running_tasks += u64::from(agent.running_tasks);
+                let disks = totals.disk.into_iter().chain(agent.disk);
+                totals.disk = disks.min_by_key(|disk| disk.free_bytes);
             }
         }
         *lock(&self.0) = groups;
@@ -133,6 +154,8 @@ mod tests {
             accepts_tasks: true,
             slots: 4,
             running_tasks,
+            disk: pool
+                .map(|_| DiskSpace { free_bytes: 9 - u64::from(running_tasks), total_bytes: 10 }),
         };
         let mut agents = vec![AgentSample { name: "gone".to_owned(), ..AgentSample::default() }];
         agents.extend((0..3).map(|tasks| agent(format!("spot-{tasks}"), Some("spot"), tasks)));
@@ -144,6 +167,7 @@ mod tests {
             r#"tenon_fleet_agents{agent="gone",pool="",state="offline"} 1"#,
             r#"tenon_fleet_agents{agent="",pool="spot",state="busy"} 2"#,
             r#"tenon_fleet_running_tasks{agent="",pool="spot"} 3"#,
+            r#"tenon_fleet_disk_free_bytes{agent="",pool="spot"} 7"#,
             r#"tenon_fleet_slots{agent="other",pool=""} 8"#,
         ] {
             assert!(text.lines().any(|it| it == line), "{line}\n{text}");

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use tenon_engine::plan::StoreState;
+
 /// The name and the help text of a gauge, and the function that returns its value.
 type GaugeDefinition = (&'static str, &'static str, fn(&Gauges) -> u64);
 
@@ -70,9 +72,11 @@ pub struct Gauges {
     pub blob_chunks: u64,
     /// The size in bytes of the chunks of saved workspaces that this coordinator stores.
     pub blob_bytes: u64,
+    /// The health of this coordinator's store for workspaces, artifacts and caches.
+    pub store_state: StoreState,
 }
 
-pub(super) const GAUGES: [GaugeDefinition; 31] = [
+pub(super) const GAUGES: [GaugeDefinition; 33] = [
     ("tenon_raft_term", "Current Raft term", |it| it.term),
     ("tenon_raft_is_leader", "1 if this coordinator is the leader", |it| it.is_leader.into()),
     ("tenon_raft_has_leader", "1 if this coordinator knows a leader", |it| it.has_leader.into()),
@@ -129,6 +133,16 @@ pub(super) const GAUGES: [GaugeDefinition; 31] = [
     }),
     ("tenon_blobs_chunks", "Workspace chunks on this coordinator", |it| it.blob_chunks),
     ("tenon_blobs_bytes", "Size of the workspace chunks on this coordinator", |it| it.blob_bytes),
+    (
+        "tenon_storage_reads_failing",
+        "1 if this coordinator cannot read from the object store",
+        |gauges| (gauges.store_state == StoreState::Unavailable).into(),
+    ),
+    (
+        "tenon_storage_writes_failing",
+        "1 if this coordinator cannot write files to the object store, or has no room for them",
+        |gauges| (gauges.store_state != StoreState::Available).into(),
+    ),
     ("tekton_pipelines_controller_running_pipelineruns", "Runs in progress", |it| it.active_runs),
     ("tekton_pipelines_controller_running_taskruns", "Tasks in progress", |it| {
         it.tasks.get("running").copied().unwrap_or(0)

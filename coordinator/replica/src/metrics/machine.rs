@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::Meter;
+use tenon_proto::control::v1::LostFiles;
 
 /// The results of one measurement of disk space, certificates and backups. Unknown values do not
 /// appear in the metrics.
@@ -25,6 +26,8 @@ pub struct MachineMeasurement {
     pub last_backup: u64,
     /// The number of connections to organisations that have a warning.
     pub connection_warnings: u64,
+    /// The number of claims, artifacts and cached tasks whose files are lost.
+    pub lost_files: Option<LostFiles>,
 }
 
 /// The results of the latest measurement, which appear in the metrics.
@@ -33,7 +36,7 @@ pub struct Machine(Arc<Mutex<MachineMeasurement>>);
 
 type GaugeDefinition = (&'static str, &'static str, fn(&MachineMeasurement) -> Option<u64>);
 
-const GAUGES: [GaugeDefinition; 5] = [
+const GAUGES: [GaugeDefinition; 8] = [
     ("tenon_disk_free_bytes", "Free space on the disk of the data directory", |it| it.disk_free),
     ("tenon_disk_size_bytes", "Total size of the disk of the data directory", |it| it.disk_size),
     (
@@ -51,6 +54,15 @@ const GAUGES: [GaugeDefinition; 5] = [
         "Connections to organisations with a problem, such as a token that expires within 14 days",
         |it| Some(it.connection_warnings),
     ),
+    ("tenon_lost_claims", "Claims whose files are lost", |measured| {
+        Some(measured.lost_files?.claims)
+    }),
+    ("tenon_lost_artifacts", "Artifacts whose files are lost", |measured| {
+        Some(measured.lost_files?.artifacts)
+    }),
+    ("tenon_lost_cached_tasks", "Cached tasks whose files are lost", |measured| {
+        Some(measured.lost_files?.cached_tasks)
+    }),
 ];
 
 /// Name and help text of the gauge for the expiry times of certificates. It has one value for each

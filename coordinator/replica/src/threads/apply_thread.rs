@@ -67,6 +67,8 @@ pub enum ApplyInput {
         /// The channel through which the caller receives the ID of the new session.
         session: oneshot::Sender<SessionId>,
     },
+    /// The health of the store for the cluster's files has changed.
+    StoreState(tenon_engine::plan::StoreState),
     /// An agent has sent a message in this session.
     Said(SessionId, AgentMessage),
     /// An executor of custom tasks has connected and opens a session.
@@ -377,6 +379,7 @@ impl ApplyThread {
             }
             ApplyInput::Snapshot(made) => self.snapshots.push(made),
             ApplyInput::Persist => inputs.push(Input::Persist),
+            ApplyInput::StoreState(state) => inputs.push(Input::StoreState(state)),
             ApplyInput::Look(look) => look(&self.coordinator),
             ApplyInput::Stop => self.stopping = true,
         }
