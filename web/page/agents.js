@@ -28,6 +28,9 @@ const AGENT_STATES = {
 };
 const describeState = (/** @type {string} */ state) => AGENT_STATES[state] ?? [state, 'skipped', 7];
 
+/** Returns the space on the agent's fullest disk, or an empty string if it is unknown. */
+const describeDisk = (/** @type {Agent} */ agent) => (agent.diskTotalBytes ? `${formatBytes(agent.diskFreeBytes ?? 0)} of ${formatBytes(agent.diskTotalBytes)} free` : '');
+
 export default function AgentsPage() {
   const { parts } = currentRoute.use();
   return parts[0] ? html`<${AgentDetails} name=${parts[0]} />` : html`<${AgentList} />`;
@@ -55,7 +58,7 @@ function AgentRow({ agent }) {
   const usedPercent = agent.slots ? Math.min(100, (100 * agent.running) / agent.slots) : 0;
   return html`<li><a href=${buildPath('agents', agent.name)}>
     <${StatusIcon} status=${iconStatus} /><span class="name">${sanitize(agent.name)}</span>
-    <span class="muted wide">${label}${agent.notReadyBecause && `: ${sanitize(agent.notReadyBecause)}`}</span>
+    <span class="muted wide">${label}${agent.notReadyBecause && `: ${sanitize(agent.notReadyBecause)}`}${describeDisk(agent) && ` · disk: ${describeDisk(agent)}`}</span>
     <span class="load" title="${agent.running} of ${agent.slots} slots"><i style=${{ width: `${usedPercent}%` }} /></span>
     <span class="when figure">${agent.running} of ${agent.slots}</span></a></li>`;
 }
@@ -110,6 +113,7 @@ function AgentDetails({ name }) {
     ['Slots', `${agent.running} of ${agent.slots} in use`],
     agent.cpuMillis && ['CPU', `${agent.cpuMillisUsed / 1000} of ${agent.cpuMillis / 1000} requested`],
     agent.memoryBytes && ['Memory', `${formatBytes(agent.memoryBytesUsed)} of ${formatBytes(agent.memoryBytes)} requested`],
+    describeDisk(agent) && ['Disk', describeDisk(agent)],
     ['Backends', agent.backends.join(', ')],
     agent.taints.length && ['Taints', agent.taints.join(', ')],
     agent.drainDeadline && ['Drain deadline', agent.drainDeadline],

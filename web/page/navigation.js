@@ -127,16 +127,22 @@ export function SectionTabs({ page }) {
   return html`<${Tabs} label=${section.label} links=${permitted.map((tab) => ({ href: `/${tab.page}`, label: tab.label, isCurrent: tab.page === page }))} />`;
 }
 
-/** Warns the admins of the cluster while a coordinator does not answer. */
+/** Warns the admins of the cluster while a coordinator does not answer, or the store for files fails. */
 export function ClusterWarning() {
   const user = currentUser.use();
   const isAdmin = user && !user.mayNot.clusterRemove;
-  /** @type {Schemas['Member'][]} */
-  const members = useApi(isAdmin ? '/v1/cluster' : '', { interval: STATUS_INTERVAL }).data?.members ?? [];
-  const names = members.filter((member) => member.unreachable).map((member) => sanitize(member.name));
-  if (!names.length) return null;
+  /** @type {Schemas['ClusterStatus'] | undefined} */
+  const cluster = useApi(isAdmin ? '/v1/cluster' : '', { interval: STATUS_INTERVAL }).data;
+  const names = (cluster?.members ?? []).filter((member) => member.unreachable).map((member) => sanitize(member.name));
+  const storage = cluster?.storage?.state ?? 'available';
+  const problems = [
+    names.length > 1 && `The coordinators ${names.join(', ')} do not answer.`,
+    names.length === 1 && `The coordinator ${names[0]} does not answer.`,
+    storage !== 'available' && `The file store ${storage === 'read-only' ? 'accepts no files' : 'is unavailable'}.`,
+  ].filter(Boolean);
+  if (!problems.length) return null;
   return html`<div class="lost" role="status">
-    <span>${names.length > 1 ? `The coordinators ${names.join(', ')} do not answer.` : `The coordinator ${names[0]} does not answer.`}</span>
+    <span>${problems.join(' ')}</span>
     <a href="/cluster">View the coordinators</a></div>`;
 }
 

@@ -18,6 +18,7 @@ const DEFAULT_PRIORITY = 50;
 const SECTIONS = [
   { waitsFor: 'agent', title: 'Waiting for an agent' },
   { waitsFor: 'quota', title: 'Waiting for a quota' },
+  { waitsFor: 'storage', title: 'Waiting for the file store' },
   { waitsFor: 'runs', title: 'Waiting for other runs' },
 ];
 

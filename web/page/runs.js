@@ -353,7 +353,7 @@ function prefetchRun(event) {
 }
 
 /** The status to display for a waiting run, by what the run is waiting for. */
-const WAIT_STATUSES = { release: 'held', agent: 'waiting', quota: 'waiting', runs: 'waiting' };
+const WAIT_STATUSES = { release: 'held', agent: 'waiting', quota: 'waiting', storage: 'waiting', runs: 'waiting' };
 
 /** @param {{ run: Run, wait?: import('api').components['schemas']['WaitingView'], hasHeading: boolean }} props */
 function RunRow({ run, wait, hasHeading }) {
