@@ -132,6 +132,34 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} is nearly full, or will be within a day"
           description: "A coordinator with a full disk stops. `tenon runs prune` and retention rules free space within minutes."
+      - alert: TenonStorageUnavailable
+        expr: tenon_storage_reads_failing == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot read from the object store"
+          description: "Tasks with workspaces or artifacts wait until the store is back. `tenon cluster status` shows the error."
+      - alert: TenonStorageRefusesFiles
+        expr: tenon_storage_writes_failing == 1 unless tenon_storage_reads_failing == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot store new files"
+          description: "The object store refuses uploads, or the coordinator's disk has no room. `tenon cluster status` shows the error."
+      - alert: TenonFilesLost
+        expr: max(tenon_lost_claims + tenon_lost_artifacts) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The files of {{ $value }} claims or artifacts are missing or damaged in the store"
+          description: "`tenon claims list` and `tenon artifacts list` mark them as lost. Put the files back, or remove these claims and artifacts."
+      - alert: TenonAgentDiskFills
+        expr: min by (agent, pool) (tenon_fleet_disk_free_bytes / tenon_fleet_disk_size_bytes) < 0.1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "A disk of {{ $labels.agent }}{{ $labels.pool }} is nearly full"
+          description: "Below --disk-floor-mib, an agent accepts no new tasks. `tenon cluster status` shows the free space of each agent."
       - alert: TenonLongWaits
         expr: |
           sum(min_over_time(tenon_tasks{state="waiting"}[30m])) > 0
@@ -147,7 +175,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} agents accept no new tasks"
-          description: "`tenon agents list` shows the reason: the Docker daemon does not respond, or the disk is nearly full."
+          description: "`tenon agents list` shows the reason: the Docker daemon does not respond, or a disk lacks space or inodes."
       - alert: TenonCertificateExpires
         expr: tenon_certificate_expiry_timestamp_seconds - time() < 7 * 24 * 3600
         for: 1h

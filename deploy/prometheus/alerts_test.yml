@@ -321,3 +321,35 @@ tests:
     promql_expr_test:
       - {expr: 'count(ALERTS{alertname="TenonCommitStatusesFailing",alertstate="firing"})', eval_time: 21m}
       - {expr: 'count(ALERTS{alertname="TenonCommitStatusesFailing",alertstate="firing"})', eval_time: 55m, exp_samples: *fires}
+
+  - name: the object store refuses uploads, then stops responding, and recovers
+    interval: 1m
+    input_series:
+      - {series: 'tenon_storage_writes_failing{instance="c1"}', values: 0x4 1x9 0x4}
+      - {series: 'tenon_storage_reads_failing{instance="c1"}', values: 0x9 1x4 0x4}
+    promql_expr_test:
+      - {expr: 'count(ALERTS{alertname="TenonStorageRefusesFiles",alertstate="firing"})', eval_time: 4m}
+      - {expr: 'count(ALERTS{alertname="TenonStorageRefusesFiles",alertstate="firing"})', eval_time: 7m, exp_samples: *fires}
+      - {expr: 'count(ALERTS{alertname="TenonStorageUnavailable",alertstate="firing"})', eval_time: 7m}
+      - {expr: 'count(ALERTS{alertname="TenonStorageRefusesFiles",alertstate="firing"})', eval_time: 12m}
+      - {expr: 'count(ALERTS{alertname="TenonStorageUnavailable",alertstate="firing"})', eval_time: 12m, exp_samples: *fires}
+      - {expr: 'count(ALERTS{alertname="TenonStorageUnavailable",alertstate="firing"})', eval_time: 16m}
+
+  - name: an artifact is lost, and then removed
+    interval: 1m
+    input_series:
+      - {series: 'tenon_lost_claims{instance="c1"}', values: 0x30}
+      - {series: 'tenon_lost_artifacts{instance="c1"}', values: 0x4 1x14 0x10}
+    promql_expr_test:
+      - {expr: 'count(ALERTS{alertname="TenonFilesLost",alertstate="firing"})', eval_time: 4m}
+      - {expr: 'count(ALERTS{alertname="TenonFilesLost",alertstate="firing"})', eval_time: 12m, exp_samples: *fires}
+      - {expr: 'count(ALERTS{alertname="TenonFilesLost",alertstate="firing"})', eval_time: 22m}
+
+  - name: the disk of an agent fills up
+    interval: 1m
+    input_series:
+      - {series: 'tenon_fleet_disk_size_bytes{instance="c1",agent="a1"}', values: 1000x30}
+      - {series: 'tenon_fleet_disk_free_bytes{instance="c1",agent="a1"}', values: 500x9 50x20}
+    promql_expr_test:
+      - {expr: 'count(ALERTS{alertname="TenonAgentDiskFills",alertstate="firing"})', eval_time: 15m}
+      - {expr: 'count(ALERTS{alertname="TenonAgentDiskFills",alertstate="firing"})', eval_time: 25m, exp_samples: *fires}
