@@ -8,7 +8,7 @@
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::MetadataExt as _;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 use std::process::Command;
 
 use tar::{Builder, EntryType, Header};
@@ -33,6 +33,8 @@ const OPTIONAL_FILES: [&str; 7] = [
     "/etc/ssh/ssh_known_hosts",
     "/etc/services",
 ];
+/// The certificates of a Git with its own installation prefix, such as that of conda-forge.
+const PREFIX_FILES: [&str; 2] = ["ssl/cacert.pem", "ssl/cert.pem"];
 /// Libraries that older versions of glibc load at run time to resolve host names.
 const NAME_SERVICE_LIBRARIES: [&str; 3] =
     ["libnss_files.so.2", "libnss_dns.so.2", "libresolv.so.2"];
@@ -50,44 +52,71 @@ impl NativeImageFiles {
         let own = format!("/proc/{}/exe", std::process::id());
         all.add_program(NATIVE_PROGRAM.into(), own.into());
         if let Some(git) = in_path("git") {
-            all.add_program("/usr/bin/git".into(), git.clone());
             let said = Command::new(&git).arg("--exec-path").output().map(|said| said.stdout);
             let helpers = String::from_utf8(said.unwrap_or_default()).unwrap_or_default();
             let helpers = Path::new(helpers.trim());
+            // A script that wraps Git needs files that are not in the image.
+            let wrapped = Some(helpers.join("git")).filter(|program| program.is_file());
+            let program = wrapped.filter(|_| elf::read(&git).is_err()).unwrap_or(git);
+            all.add_program("/usr/bin/git".into(), program);
+            if let Some(prefix) = helpers.ancestors().nth(2) {
+                PREFIX_FILES.iter().for_each(|file| all.add_optional(&prefix.join(file)));
+            }
             for helper in GIT_HELPERS.iter().map(|name| helpers.join(name)) {
                 all.add_program(helper.clone(), helper);
             }
             if let Some(lfs) = in_path("git-lfs") {
                 all.add_program("/usr/bin/git-lfs".into(), lfs);
             }
-            for name in ["sh", "ssh"] {
+            for (name, at) in [("sh", "/bin/sh"), ("ssh", "/usr/bin/ssh")] {
                 if let Some(program) = in_path(name) {
-                    // Shell scripts expect `sh` at this path.
-                    let at = if name == "sh" { "/bin/sh".into() } else { program.clone() };
-                    all.add_program(at, program);
+                    all.add_program(at.into(), program);
                 }
             }
         }
-        OPTIONAL_FILES.iter().for_each(|path| all.add(path.into(), path.into()));
+        OPTIONAL_FILES.iter().for_each(|path| all.add_optional(Path::new(path)));
         all
     }
 
+    fn add_optional(&mut self, path: &Path) {
+        if path.is_file() && File::open(path).is_ok() {
+            self.add(path.to_owned(), path.to_owned());
+        }
+    }
+
     fn add(&mut self, at: PathBuf, from: PathBuf) {
+        let at = normalize(&at);
         let is_known = self.0.iter().any(|(known, _)| *known == at);
         if !is_known && fs::metadata(&from).is_ok_and(|found| found.is_file()) {
             self.0.push((at, from));
         }
     }
 
+    /// Adds a program, and its libraries at the paths where the loader of the image looks for them.
     fn add_program(&mut self, at: PathBuf, from: PathBuf) {
-        for library in libraries(&from) {
-            if library.file_name().is_some_and(|name| name == "libc.so.6") {
-                for name in NAME_SERVICE_LIBRARIES {
-                    let beside = library.with_file_name(name);
-                    self.add(beside.clone(), beside);
-                }
+        // The loader resolves `$ORIGIN` to the directory of the real file.
+        let real = fs::canonicalize(&from).unwrap_or_else(|_| from.clone());
+        let libraries = libraries(&real);
+        let libc = libraries.iter().find(|library| library.ends_with("libc.so.6"));
+        for beside in libc
+            .iter()
+            .flat_map(|libc| NAME_SERVICE_LIBRARIES.map(|name| libc.with_file_name(name)))
+        {
+            self.add(beside.clone(), beside);
+        }
+        let search_path = std::env::var_os("LD_LIBRARY_PATH").unwrap_or_default();
+        for library in &libraries {
+            if let Some(below) = real.parent().and_then(|origin| library.strip_prefix(origin).ok())
+            {
+                self.add(at.with_file_name(below), library.clone());
             }
-            self.add(library.clone(), library);
+            // Steps do not get this variable, but the loader always searches the directory of libc.
+            if std::env::split_paths(&search_path).any(|dir| library.parent() == Some(&dir))
+                && let Some((libc, name)) = libc.zip(library.file_name())
+            {
+                self.add(libc.with_file_name(name), library.clone());
+            }
+            self.add(library.clone(), library.clone());
         }
         self.add(at, from);
     }
@@ -125,22 +154,41 @@ impl NativeImageFiles {
         own.set_size(users.len() as u64);
         archive.append_data(&mut own, "etc/passwd", &users[..])?;
         for (at, from) in &self.0 {
-            let path = at.strip_prefix("/").unwrap_or(at);
-            let source = File::open(from)?;
-            let found = source.metadata()?;
-            let mut header = header(EntryType::Regular, found.mode() & 0o777 | 0o444);
-            let (size, start) = match elf::read(from) {
-                Ok(program) => (program.end.min(found.len()), program.start),
-                Err(_) => (found.len(), Vec::new()),
-            };
-            header.set_size(size);
-            let mut rest = source;
-            io::copy(&mut (&mut rest).take(start.len() as u64), &mut io::sink())?;
-            let rest = rest.take(size - start.len() as u64);
-            archive.append_data(&mut header, path, start.chain(rest))?;
+            append_file(&mut archive, at, from).map_err(|error| {
+                io::Error::new(error.kind(), format!("{}: {error}", from.display()))
+            })?;
         }
         archive.finish()
     }
+}
+
+fn append_file(archive: &mut Builder<impl Write>, at: &Path, from: &Path) -> io::Result<()> {
+    let mut source = File::open(from)?;
+    let found = source.metadata()?;
+    let mut header = header(EntryType::Regular, found.mode() & 0o777 | 0o444);
+    let (size, start) = match elf::read(from) {
+        Ok(program) => (program.end.min(found.len()), program.start),
+        Err(_) => (found.len(), Vec::new()),
+    };
+    header.set_size(size);
+    io::copy(&mut (&mut source).take(start.len() as u64), &mut io::sink())?;
+    let rest = source.take(size - start.len() as u64);
+    archive.append_data(&mut header, at.strip_prefix("/").unwrap_or(at), start.chain(rest))
+}
+
+/// Removes `.` and `..` from a path in the image, which contains no links.
+fn normalize(path: &Path) -> PathBuf {
+    let mut normal = PathBuf::from("/");
+    for part in path.components() {
+        match part {
+            Component::ParentDir => {
+                normal.pop();
+            }
+            Component::Normal(name) => normal.push(name),
+            _ => {}
+        }
+    }
+    normal
 }
 
 fn header(kind: EntryType, mode: u32) -> Header {
