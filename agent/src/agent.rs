@@ -18,6 +18,7 @@ use crate::codes;
 use crate::departure::{DepartureOptions, prepare_exit, watch_for_interruption};
 use crate::guard::{Guard, GuardOptions, OnExpiry};
 use crate::main_loop::{Leaving, MainLoop, Session};
+use crate::readiness::Readiness;
 use crate::serve_options::ServeOptions;
 use crate::session::{ConnectionChange, SessionError, run_sessions};
 use crate::spool::{DiskSpool, RecoveredSpool, Spool};
@@ -130,6 +131,12 @@ impl Agent {
             message: error.message,
             hint: String::new(),
         })?;
+        let readiness = Readiness::start(self.backend.clone());
+        // Running attempts need a new lease as soon as possible.
+        if left.attempts.is_empty() {
+            shutdown.run_until_cancelled(readiness.wait_for_first_result()).await;
+        }
+        self.options.readiness = readiness.health.clone();
         let workspaces = match self.backend.data_dir() {
             Some(dir) => {
                 Workspaces::new(dir, cluster_files::connect(&options), self.options.floor.bytes)
@@ -141,7 +148,7 @@ impl Agent {
         let issuer = options.clone();
         agent.credentials.set_cluster(Arc::new(move || issuer.create_client()));
         agent.floor.places = self.backend.disk_paths().await;
-        let (floor, health) = (agent.floor.clone(), self.backend.health());
+        let (floor, health) = (agent.floor.clone(), readiness.health.clone());
         let store_waits = agent.store_waits.clone();
         let options = ServeOptions { floor, health, store_waits, ..options };
         let (access, ending) = (options.access.clone(), shutdown.child_token());
@@ -177,7 +184,7 @@ impl Agent {
                 work.await.and(if has_left { Ok(()) } else { ended })
             }
         };
-        shells.end().await;
+        tokio::join!(shells.end(), readiness.stop());
         ended
     }
 }

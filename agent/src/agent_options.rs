@@ -36,6 +36,8 @@ pub struct AgentOptions {
     pub grants: Vec<HostPermission>,
     /// The free disk space that the agent needs before it accepts new work.
     pub floor: FreeSpaceLimit,
+    /// Whether the agent accepts new work. [`Agent::serve`](crate::Agent::serve) sets this.
+    pub readiness: tenon_task::health::Health,
     /// The interval at which the agent deletes unused data. `None` means never.
     pub house_every: Option<Duration>,
     /// The maximum number of shells that users of the cluster can have open on this agent at the

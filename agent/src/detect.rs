@@ -94,7 +94,10 @@ pub async fn detect(
                         tenon_docker_backend::codes::DOCKER_DENIED => {
                             "you have no permission to use Docker: run `tenon doctor` for help"
                         }
-                        _ => "no Docker daemon responds",
+                        tenon_docker_backend::codes::DOCKER_UNREACHABLE => {
+                            "no Docker daemon responds"
+                        }
+                        _ => &format!("Docker cannot be used ({})", docker.message),
                     };
                     let named = endpoint::selected_daemon();
                     fall_back(docker, named.as_ref(), || without_docker(&choice, options, reason))

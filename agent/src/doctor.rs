@@ -5,17 +5,96 @@ use std::fs;
 use std::path::Path;
 
 use rustix::fs::inotify;
+use tenon_docker_backend::DockerBackend;
 use tenon_docker_backend::doctor::check_daemon;
-use tenon_task::doctor::{Check, hint};
+use tenon_linux_backend::{HostBackend, check_containers, probe};
+use tenon_task::backend::{Backend, BackendOptions};
+use tenon_task::cancel::Cancel;
+use tenon_task::doctor::{Check, hint, name_resolution};
+use tenon_task::error::BackendError;
+use tenon_task::self_check::{self, Verdict};
 
-/// Checks whether this machine meets the requirements of the agent. `data_dir` is the directory of
-/// the agent.
-pub async fn checks(data_dir: &Path, host: &str) -> Vec<Check> {
-    let mut checks = check_daemon(data_dir, host).await;
+/// The results of all checks of this machine.
+pub struct Diagnosis {
+    pub checks: Vec<Check>,
+    /// Whether steps can run on the backend that `tenon run` selects by default.
+    pub works: bool,
+}
+
+/// Checks whether this machine meets the requirements of the agent, and runs a step on each
+/// available backend. `host` is the name that containers must resolve.
+pub async fn diagnose(options: &BackendOptions, host: &str) -> Diagnosis {
+    let (data_dir, mut checks) = (&options.data_dir, Vec::new());
+    let passes = |checks: &[Check]| checks.iter().all(|check| check.ok || !check.required);
+    // For each available backend in the order of preference: whether its step has run.
+    let mut verdicts = Vec::new();
+
+    let mut docker = check_daemon(data_dir).await;
+    if passes(&docker) {
+        let backend = DockerBackend::connect(options.clone()).await;
+        docker.extend(check_step("docker step", &backend).await);
+        if let (Ok(backend), true) = (&backend, passes(&docker)) {
+            let resolved = self_check::resolve_name(backend, host).await;
+            docker.push(name_resolution("docker DNS", host, resolved));
+        }
+        verdicts.push(passes(&docker));
+    } else if tenon_docker_backend::endpoint::selected_daemon().is_some() {
+        // A run does not fall back to another backend if the user has selected a daemon.
+        verdicts.push(false);
+    }
+    checks.extend(docker);
     checks.push(check_data_directory(data_dir));
     checks.push(check_memory_file_system(data_dir));
     checks.push(check_file_events());
-    checks
+
+    let mut containers = check_containers(data_dir, host);
+    if passes(&containers) {
+        let backend = HostBackend::with_images(options.clone());
+        containers.extend(check_step("container step", &backend).await);
+        verdicts.push(passes(&containers));
+    }
+    checks.extend(containers);
+
+    let backend = probe(data_dir).and_then(|()| HostBackend::new(options.clone()));
+    let mut on_host = check_step("host", &backend).await;
+    verdicts.push(passes(&on_host));
+    for check in on_host.iter_mut().filter(|check| check.required) {
+        check.hint = hint(check.ok, "only needed where there is no Docker");
+    }
+    checks.extend(on_host);
+
+    // All backends use the same Git, so its problem is only shown once.
+    let mut has_git_check = false;
+    checks.retain(|check| check.name != GIT_CHECK || !std::mem::replace(&mut has_git_check, true));
+    Diagnosis { checks, works: verdicts.first() == Some(&true) }
+}
+
+/// The name of the check that fails if native steps cannot use Git.
+const GIT_CHECK: &str = "git";
+
+/// Runs the self-check on a backend. Returns the check called `name`, and one for Git if it fails.
+async fn check_step(
+    name: &'static str,
+    backend: &Result<impl Backend, BackendError>,
+) -> Vec<Check> {
+    let verdict = match backend {
+        Ok(backend) => self_check::run(backend, &Cancel::default()).await,
+        Err(error) => Verdict::Broken(error.to_string()),
+    };
+    let step = |ok, detail| {
+        let hint = hint(ok, "solve this problem, or select another backend with --backend");
+        Check { name, ok, required: true, detail, hint }
+    };
+    let passed = step(true, "a test step ran with its mounts and restrictions".to_owned());
+    match verdict {
+        Verdict::Works => vec![passed],
+        Verdict::NoGit(detail) => {
+            let hint = "only needed for checkouts and other native Git steps".to_owned();
+            vec![passed, Check { name: GIT_CHECK, ok: false, required: false, detail, hint }]
+        }
+        Verdict::NoNativeSteps(why) => vec![step(false, format!("native steps fail: {why}"))],
+        Verdict::Broken(why) => vec![step(false, why)],
+    }
 }
 
 fn check_data_directory(data_dir: &Path) -> Check {

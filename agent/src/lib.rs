@@ -34,6 +34,7 @@ mod metrics;
 mod outgoing;
 mod own_thread;
 mod preparation;
+mod readiness;
 mod serve_options;
 mod session;
 mod slot;

@@ -356,7 +356,7 @@ impl MainLoop {
             grants: options.grants.iter().map(ToString::to_string).collect(),
             disk_floor_bytes: options.floor.bytes,
             disk_free_bytes: options.floor.free(),
-            not_ready_because: options.floor.not_ready_because(self.backend.health().trouble()),
+            not_ready_because: options.floor.not_ready_because(options.readiness.trouble()),
             shells: u32::try_from(options.shells).unwrap_or(u32::MAX),
             said_at_ms: said_at_ms(),
             knows_output_orders: true,

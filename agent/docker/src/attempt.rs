@@ -37,7 +37,7 @@ use super::memory_volumes::MemoryVolumes;
 use super::pinned_mounts::PinnedMounts;
 use super::remote::RelayConnection;
 use super::sidecar::DockerSidecar;
-use super::{DockerBackend, error, labels};
+use super::{DockerBackend, error, error_output, labels};
 use crate::error::DockerFailure as _;
 
 pub(super) mod caches;
@@ -45,6 +45,7 @@ mod creation;
 mod events;
 mod remove;
 mod shell;
+mod start_failures;
 mod termination;
 
 use termination::wait_until_unavailable;
@@ -165,7 +166,8 @@ impl<'a> DockerContainers<'a> {
         // A shell can run while the containers of its attempt still exist.
         let prefix = if self.interactive.is_some() { "interactive-" } else { "" };
         let name = self.name(&format!("{prefix}{PIN_CONTAINER}"));
-        self.pinned = PinnedMounts::find(plan, name, self.attempt.dir.root());
+        self.pinned =
+            PinnedMounts::find(plan, name, self.attempt.dir.root(), self.backend.is_podman);
     }
 
     /// Chooses the container that owns the attempt's shared namespaces. Without sidecars,
@@ -216,7 +218,10 @@ impl<'a> DockerContainers<'a> {
                 kill_if_blocked(&self.backend.docker, &[id], start).await
             }
         };
-        started.map_err(|error| Failure::from_docker(&format!("cannot start {name}"), &error))
+        let Err(error) = started else { return Ok(()) };
+        let failure = self.container_failure(&format!("cannot start {name}"), &error);
+        let owner = tokio::time::timeout(DAEMON_TIMEOUT, self.find_failed_owner()).await;
+        Err(owner.ok().flatten().unwrap_or(failure))
     }
 
     /// Returns whether a container ran out of memory. Docker may detect this only after the
@@ -432,6 +437,14 @@ impl Containers for DockerContainers<'_> {
             oom_killed,
             ..ContainerDetails::default()
         }
+    }
+
+    async fn read_error_output(&self, index: usize) -> String {
+        error_output::read(&self.backend.docker, &self.containers[index].id).await
+    }
+
+    fn explain_failure(&self, failure: Failure) -> Failure {
+        self.name_confinement(failure)
     }
 
     fn mark_as_ended(&self, index: usize) {

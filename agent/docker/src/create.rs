@@ -10,6 +10,7 @@ use tenon_task::pod::{ContainerPlan, ENTRYPOINT, Identity, PodPlan, SPEC_DIR, SP
 use tenon_task::policy::{Capabilities, Rights};
 use tenon_task::shell::TerminalSize;
 
+use super::error_output;
 use super::images::Image;
 
 /// The mount point for volumes that a container mounts only to keep their content alive for other
@@ -126,6 +127,9 @@ pub fn make_interactive(body: &mut ContainerCreateBody, terminal: Option<Termina
         .to_vec();
     entrypoint.extend(terminal.map(|size| size.to_string()));
     body.entrypoint = Some(entrypoint);
+    // The output of a shell can contain Secrets.
+    let no_log = HostConfigLogConfig { typ: Some("none".to_owned()), config: None };
+    body.host_config.get_or_insert_default().log_config = Some(no_log);
     let yes = Some(true);
     (body.attach_stdin, body.attach_stdout, body.attach_stderr) = (yes, yes, yes);
     // The container ends when the client disconnects.
@@ -177,7 +181,7 @@ fn base(
 ) -> ContainerCreateBody {
     let is_owner = *network == Network::Own;
     let host = HostConfig {
-        log_config: Some(HostConfigLogConfig { typ: Some("none".to_owned()), config: None }),
+        log_config: Some(error_output::log_config()),
         network_mode: Some(match network {
             Network::Own => "default".to_owned(),
             Network::Join(owner) => format!("container:{owner}"),
@@ -234,6 +238,10 @@ fn user(identity: &Identity, image: &Image) -> Option<String> {
 pub fn image_user(image: &Image) -> &str {
     image.user.split(':').next().filter(|user| !user.is_empty()).unwrap_or("0")
 }
+
+/// The driver option that keeps Podman from filling a volume with the files of the image. Podman
+/// ignores the option of the mount.
+pub const PODMAN_NO_COPY: &str = "nocopy";
 
 /// Creates the mount of a Docker volume. Docker does not fill it with the files of the image.
 pub fn volume_mount(volume: &str, target: &str, read_only: bool) -> Mount {

@@ -9,11 +9,11 @@ use tenon_task::doctor::{Check, hint};
 use tenon_task::housekeeping::disk::images_below;
 
 use crate::file_access::{self, FileAccess};
-use crate::{codes, endpoint, name_test};
+use crate::{codes, confinement, endpoint};
 
-/// Checks that the daemon responds, that its containers can access `data_dir` and resolve `host`,
-/// and that its disk has free space.
-pub async fn check_daemon(data_dir: &Path, host: &str) -> Vec<Check> {
+/// Checks that the daemon responds, that its containers can access `data_dir`, and that its disk
+/// has free space.
+pub async fn check_daemon(data_dir: &Path) -> Vec<Check> {
     let check = |ok, detail, hint: &str| Check {
         name: "docker",
         ok,
@@ -47,6 +47,13 @@ pub async fn check_daemon(data_dir: &Path, host: &str) -> Vec<Check> {
             return vec![check(false, error.to_string(), "check the log of the Docker daemon")];
         }
     };
+    let security = confinement::describe(&info).map(|detail| Check {
+        name: "docker security",
+        ok: false,
+        required: false,
+        detail: detail.to_owned(),
+        hint: "no change is needed if the check `docker step` passes".to_owned(),
+    });
     let text = |value: Option<String>| value.unwrap_or_else(|| "?".to_owned());
     let cgroups = info.cgroup_version.map(|version| version.to_string());
     let mut checks = vec![check(
@@ -63,7 +70,7 @@ pub async fn check_daemon(data_dir: &Path, host: &str) -> Vec<Check> {
     let site = check_file_access(&docker, data_dir).await;
     let is_here = site.1 == Some(FileAccess::Same);
     checks.push(site.0);
-    checks.push(name_test::check(&docker, host).await);
+    checks.extend(security);
     let containerd = info.containerd.and_then(|containerd| containerd.address);
     let driver = info.driver_status.unwrap_or_default();
     let root = text(info.docker_root_dir);
@@ -92,8 +99,12 @@ async fn check_file_access(docker: &Docker, data_dir: &Path) -> (Check, Option<F
     };
     let found = tenon_task::directories::make_dir(data_dir, 0o700)
         .and_then(|()| fs::canonicalize(data_dir));
-    let Ok(data_dir) = found else {
-        return (check(false, "cannot create the agent's directory".to_owned(), ""), None);
+    let data_dir = match found {
+        Ok(data_dir) => data_dir,
+        Err(error) => {
+            let detail = format!("cannot create {}: {error}", data_dir.display());
+            return (check(false, detail, ""), None);
+        }
     };
     match file_access::detect(docker, &data_dir).await {
         Ok(site) => {

@@ -6,6 +6,37 @@ use tenon_task::failure::Failure;
 
 use crate::codes;
 
+/// Parts of the errors that a task causes with its user, working directory, memory limit or image.
+const TASK_ERRORS: [&str; 12] = [
+    "unable to find user",
+    "unable to find group",
+    "no matching entries in",
+    "unmapped uid",
+    "unmapped gid",
+    "chdir",
+    "cannot mkdir",
+    "oom-killed",
+    "unable to set memory limit",
+    "invalid environment variable",
+    "is inside /proc",
+    "invalid reference format",
+];
+/// Parts of the OCI runtime's errors for a mount point or an ID that does not fit the image.
+const TASK_RUNTIME_ERRORS: [&str; 9] = [
+    "not a directory",
+    "is a directory",
+    "file exists",
+    "file name too long",
+    "too many levels of symbolic links",
+    "read-only file system",
+    "setgroups: invalid argument",
+    "setuid: invalid argument",
+    "setgid: invalid argument",
+];
+/// Parts of the errors with status 400 that are caused by the daemon's version or configuration.
+const DAEMON_ERRORS: [&str; 6] =
+    ["client version", "runtime name", "unknown runtime", "kernel", "log opt", "logger"];
+
 /// The constructors of [`Failure`] for errors of Docker.
 pub(crate) trait DockerFailure {
     /// Returns the failure of an attempt whose Docker daemon has become unavailable.
@@ -32,34 +63,32 @@ impl DockerFailure for Failure {
 
     fn from_docker(what: &str, error: &Error) -> Failure {
         if is_unreachable(error) {
-            return Failure::docker_unavailable(error);
+            return Failure::docker_unavailable(&root_cause(error));
         }
         let text = error_message(error);
         if is_disk_full(&text) {
             return disk_full(&text);
         }
-        match error {
+        let (message, lowercase) = (format!("{what}: {text}"), text.to_lowercase());
+        let mentions = |parts: &[&str]| parts.iter().any(|part| lowercase.contains(part));
+        let is_of_runtime = mentions(&["oci runtime", "runc:", "runc create", "crun:"]);
+        let is_invalid = http_status(error) == Some(400) && !is_of_runtime;
+        // The status does not show who is at fault, so only known causes blame the task.
+        let is_of_task = mentions(&TASK_ERRORS)
+            || is_of_runtime && mentions(&TASK_RUNTIME_ERRORS)
+            || is_invalid && !mentions(&DAEMON_ERRORS);
+        if is_image_gone(&text) {
             // The image was deleted after it was found. A new attempt pulls it again.
-            _ if is_image_gone(&text) => Failure::Infra {
-                reason: codes::INFRA_IMAGE_GONE,
-                message: format!("{what}: {text}"),
-            },
-            Error::DockerResponseServerError { status_code, .. } if *status_code < 500 => {
-                Failure::Refused {
-                    reason: "CreateContainerConfigError".to_owned(),
-                    message: format!("{what}: {text}"),
-                }
-            }
-            // Errors of the OCI runtime, for example about a mount, have status 500, although the
-            // TaskRun is at fault.
-            _ if text.contains("OCI runtime") || text.contains("runc") => Failure::Refused {
-                reason: "CreateContainerError".to_owned(),
-                message: format!("{what}: {text}"),
-            },
-            _ => Failure::Infra {
-                reason: codes::INFRA_DOCKER_ERROR,
-                message: format!("{what}: {text}"),
-            },
+            Failure::Infra { reason: codes::INFRA_IMAGE_GONE, message }
+        } else if is_of_task {
+            let is_config = http_status(error).is_some_and(|status| status < 500);
+            let reason =
+                if is_config { "CreateContainerConfigError" } else { "CreateContainerError" };
+            Failure::Refused { reason: reason.to_owned(), message }
+        } else if is_of_runtime {
+            Failure::Infra { reason: codes::INFRA_CONTAINER_START, message }
+        } else {
+            Failure::Infra { reason: codes::INFRA_DOCKER_ERROR, message }
         }
     }
 
@@ -102,6 +131,12 @@ pub fn error_message(error: &Error) -> String {
     }
 }
 
+/// Returns the message of the innermost cause of an error, which usually comes from the operating
+/// system.
+pub fn root_cause(error: &dyn std::error::Error) -> String {
+    error.source().map_or_else(|| error.to_string(), root_cause)
+}
+
 /// Returns the HTTP status of the Docker daemon's response, or `None` if there was no response.
 pub fn http_status(error: &Error) -> Option<u16> {
     match error {
@@ -125,6 +160,31 @@ pub fn is_unreachable(error: &Error) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_mistakes_of_the_task_are_refused() {
+        for (status_code, message, is_refused) in [
+            (400, "Minimum memory limit allowed is 6MB", true),
+            (500, "unable to find user ci: no matching entries in passwd file", true),
+            (400, "OCI runtime create failed: chdir to cwd (\"/a\"): permission denied", true),
+            (400, "OCI runtime create failed: error mounting \"/a\": not a directory", true),
+            (500, "OCI runtime create failed: container init was OOM-killed", true),
+            (400, "OCI runtime create failed: exec: \"entrypoint\": permission denied", false),
+            (500, "OCI runtime create failed: unable to apply cgroup configuration", false),
+            (500, "OCI runtime create failed: error mounting \"proc\": not permitted", false),
+            (500, "exec: \"runc\": executable file not found in $PATH", false),
+            (400, "client version 1.41 is too old", false),
+            (403, "authorization denied by plugin", false),
+            (404, "No such container: step-a", false),
+            (404, "network bridge not found", false),
+            (409, "container is marked for removal and cannot be started", false),
+            (409, "cannot join network of a non running container", false),
+        ] {
+            let error = Error::DockerResponseServerError { status_code, message: message.into() };
+            let failure = Failure::from_docker("cannot start x", &error);
+            assert_eq!(matches!(failure, Failure::Refused { .. }), is_refused, "{failure:?}");
+        }
+    }
 
     #[test]
     fn deleted_image_is_an_infrastructure_error() {

@@ -89,22 +89,24 @@ pub async fn run_program_of_image(
         ..ContainerCreateBody::default()
     };
     let created = docker.create_container(None::<CreateContainerOptions>, body).await?;
-    let started = docker.start_container(&created.id, None::<StartContainerOptions>).await;
-    let mut code = 0;
-    if started.is_ok() {
-        let mut wait = docker.wait_container(&created.id, None::<WaitContainerOptions>);
-        while let Some(ended) = wait.next().await {
-            code = match ended {
-                Ok(ended) => ended.status_code,
-                Err(Error::DockerContainerWaitError { code, .. }) => code,
-                Err(_) => code,
-            };
-        }
-    }
+    let ended = match docker.start_container(&created.id, None::<StartContainerOptions>).await {
+        Ok(()) => wait_for_exit(docker, &created.id).await,
+        Err(error) => Err(error),
+    };
     let options = RemoveContainerOptionsBuilder::default().force(true).build();
     // If this fails, the container is removed together with other abandoned ones.
     let _ = docker.remove_container(&created.id, Some(options)).await;
-    started.map(|()| code)
+    ended
+}
+
+/// Waits until a started container has ended, and returns its exit code.
+pub async fn wait_for_exit(docker: &Docker, id: &str) -> Result<i64, Error> {
+    match docker.wait_container(id, None::<WaitContainerOptions>).next().await {
+        Some(Ok(ended)) => Ok(ended.status_code),
+        Some(Err(Error::DockerContainerWaitError { code, .. })) => Ok(code),
+        Some(Err(error)) => Err(error),
+        None => Err(std::io::Error::other("Docker has not reported the helper's exit code").into()),
+    }
 }
 
 /// Returns the settings of a helper container.

@@ -143,10 +143,7 @@ impl Images {
         sink: &dyn Sink,
     ) -> Result<Image, PullError> {
         if name == NATIVE_IMAGE {
-            return self
-                .native_step_image(name)
-                .await
-                .map_err(|error| PullError::daemon(name, &error));
+            return self.native_step_image(name).await.map_err(PullError::Failed);
         }
         let reference = self.map.replace(name).unwrap_or_else(|| name.to_owned());
         if !is_safe_in_url(&reference) {
@@ -272,12 +269,13 @@ impl Images {
 
     /// Returns the image for native steps (Tenon's built-in steps, such as `git-clone`), creating
     /// it if necessary.
-    async fn native_step_image(&self, name: &str) -> Result<Image, bollard::errors::Error> {
+    async fn native_step_image(&self, name: &str) -> Result<Image, Failure> {
         let reference = native::ensure(&self.docker).await?;
         match self.cached(&reference, name) {
             Some(image) => Ok(image),
             None => {
-                let found = self.docker.inspect_image(&reference).await?;
+                let found = self.docker.inspect_image(&reference).await;
+                let found = found.map_err(|error| native::daemon_failure(&error))?;
                 Ok(self.remember(&reference, name, &found))
             }
         }

@@ -10,11 +10,13 @@
 
 mod attempt;
 pub mod codes;
+mod confinement;
 mod create;
 #[allow(clippy::disallowed_methods, reason = "only examines files of the machine")]
 pub mod doctor;
 pub mod endpoint;
 mod error;
+mod error_output;
 pub mod file_access;
 mod freeze;
 mod helper;
@@ -26,7 +28,6 @@ mod labels;
 mod lending;
 mod memory_volumes;
 mod monitor;
-mod name_test;
 mod native;
 mod pinned_mounts;
 mod processes;
@@ -47,7 +48,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use bollard::Docker;
-use bollard::models::SystemInfo;
+use bollard::models::{SystemInfo, SystemInfoCgroupVersionEnum};
 use bollard::query_parameters::ListContainersOptionsBuilder;
 use futures_util::future::{BoxFuture, join_all};
 use tenon_proto::agent::v1::{AttemptId, RunSpec, TaskInvocation, ended};
@@ -65,6 +66,7 @@ use tenon_task::pod::RecoveredWork;
 use tenon_task::pod::{DefaultEnv, PodDir, PodPlan, VisibleFiles, attempt_key, claims, runs_dir};
 use tenon_task::record::Mark;
 use tenon_task::runner::{self, open_shell, shell_options};
+use tenon_task::self_check::test_options;
 use tenon_task::shell::{ShellRequest, Streams};
 
 use attempt::DockerContainers;
@@ -137,8 +139,14 @@ impl DockerBackend {
         if file_access != FileAccess::Apart {
             tenon_task::directories::check_mount_options(&options.data_dir)?;
         }
-        // If the request has failed, default values are used.
-        let machine = machine.unwrap_or_default();
+        let mut machine = machine.unwrap_or_else(|error| {
+            tracing::warn!(%error, "cannot read the settings of the Docker daemon; assuming defaults");
+            SystemInfo::default()
+        });
+        if is_podman && machine.cgroup_version == Some(SystemInfoCgroupVersionEnum::_2) {
+            // Podman only reports the CPU controller of cgroup v1.
+            machine.cpu_cfs_quota = None;
+        }
         let remote_files = (file_access == FileAccess::Apart).then(|| {
             let remote_files =
                 RemoteFiles::new(docker.clone(), &options.data_dir, &options.owner, options.keep);
@@ -316,8 +324,31 @@ impl Backend for DockerBackend {
             if !self.options.owner.is_agent() {
                 cancel.stop.run_until_cancelled(self.monitor.wait_for_restart(sink)).await;
             }
-            runner::run(&self.options, task, sink, cancel, make).await
+            let outcome = runner::run(&self.options, task, sink, cancel, make).await;
+            self.monitor.health.observe(&outcome);
+            outcome
         })
+    }
+
+    fn run_test_task<'a>(
+        &'a self,
+        task: &'a TaskInvocation,
+        sink: &'a dyn Sink,
+        cancel: &'a Cancel,
+    ) -> Option<BoxFuture<'a, ended::Outcome>> {
+        let attempt = task.attempt.as_ref()?;
+        Some(Box::pin(async move {
+            let options = test_options(&self.options);
+            let make = |attempt| DockerContainers::new(self, attempt);
+            let outcome = runner::run(&options, task, sink, cancel, make).await;
+            if let Ok(dir) = PodDir::of(&options.data_dir, &attempt_key(attempt)) {
+                self.remove_directories(&dir).await;
+            }
+            if let Some(remote_files) = &self.remote_files {
+                remote_files.remove_helper_if_unused().await;
+            }
+            outcome
+        }))
     }
 
     fn shell<'a>(

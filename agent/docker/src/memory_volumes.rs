@@ -64,10 +64,14 @@ impl MemoryVolumes {
             );
             let options = [("type", "tmpfs"), ("device", "tmpfs"), ("o", &options)];
             let options = options.map(|(key, value)| (key.to_owned(), value.to_owned()));
+            let mut options = HashMap::from(options);
+            if is_podman {
+                options.insert(crate::create::PODMAN_NO_COPY.to_owned(), String::new());
+            }
             let request = VolumeCreateRequest {
                 name: Some(name.clone()),
                 driver: Some("local".to_owned()),
-                driver_opts: Some(HashMap::from(options)),
+                driver_opts: Some(options),
                 labels: Some(labels.clone()),
                 ..VolumeCreateRequest::default()
             };

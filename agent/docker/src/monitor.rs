@@ -5,10 +5,13 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use bollard::Docker;
+use futures_util::TryFutureExt as _;
 use tenon_task::backend::Sink;
 use tenon_task::health::Health;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
+
+use crate::error::root_cause;
 
 /// The interval between checks of a Docker daemon that responds.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -67,17 +70,13 @@ impl DaemonMonitor {
 }
 
 async fn check(docker: &Docker, health: &Health) {
-    match tokio::time::timeout(PING_TIMEOUT, docker.ping()).await {
+    // Podman's socket ends its idle service, which breaks a request that arrives at that moment.
+    let ping = docker.ping().or_else(|_| docker.ping());
+    match tokio::time::timeout(PING_TIMEOUT, ping).await {
         Ok(Ok(_)) => health.set(""),
         Ok(Err(error)) => {
             health.set(&format!("Docker does not respond ({})", root_cause(&error)));
         }
         Err(_) => health.set(&format!("Docker has not responded for {} s", PING_TIMEOUT.as_secs())),
     }
-}
-
-/// Returns the message of the innermost cause of an error, which usually comes from the operating
-/// system.
-fn root_cause(error: &dyn std::error::Error) -> String {
-    error.source().map_or_else(|| error.to_string(), root_cause)
 }

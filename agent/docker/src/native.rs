@@ -10,11 +10,13 @@ use bollard::query_parameters::{
     CreateImageOptionsBuilder, ListImagesOptionsBuilder, RemoveImageOptionsBuilder,
 };
 use futures_util::{TryStreamExt as _, stream};
+use tenon_task::failure::Failure;
 use tenon_task::native::programs::NativeImageFiles;
 use tokio::sync::{Mutex, mpsc};
 use tokio_util::bytes::Bytes;
 
-use super::error;
+use super::error::{self, DockerFailure as _};
+use crate::codes;
 
 /// The untagged name of the image that runs native steps (Tenon's built-in steps, such as
 /// `git-clone`).
@@ -35,7 +37,7 @@ static PROGRAMS: OnceLock<(NativeImageFiles, String)> = OnceLock::new();
 
 /// Creates the image for native steps if the Docker daemon does not have it yet, and returns its
 /// name.
-pub async fn ensure(docker: &Docker) -> Result<String, bollard::errors::Error> {
+pub async fn ensure(docker: &Docker) -> Result<String, Failure> {
     let _making = IMAGE_LOCK.lock().await;
     let found = tokio::task::spawn_blocking(|| {
         PROGRAMS.get_or_init(|| {
@@ -44,20 +46,24 @@ pub async fn ensure(docker: &Docker) -> Result<String, bollard::errors::Error> {
             (programs, key)
         })
     });
-    let (programs, key) = found.await.map_err(io::Error::other)?;
+    let (programs, key) = found.await.map_err(|error| image_failure(&error))?;
     let name = format!("{IMAGE_NAME}:{key}");
     match docker.inspect_image(&name).await {
         Ok(_) => return Ok(name),
         Err(error) if error::http_status(&error) == Some(404) => {}
-        Err(error) => return Err(error),
+        Err(error) => return Err(daemon_failure(&error)),
     }
     let (pieces, sent) = mpsc::channel(BLOCK_QUEUE_CAPACITY);
     let written = tokio::task::spawn_blocking(move || {
         let mut pieces = BlockWriter { pieces, buffer: Vec::with_capacity(BLOCK_BYTES) };
-        if let Err(error) = programs.write(&mut pieces).and_then(|()| pieces.flush()) {
-            // The daemon detects that the archive is incomplete, and reports an error.
-            let _ = pieces.pieces.blocking_send(Err(error));
+        let written = programs.write(&mut pieces).and_then(|()| pieces.flush());
+        // If the daemon has closed the connection, its response contains the reason.
+        let own_error = written.err().filter(|_| !pieces.pieces.is_closed());
+        if let Some(error) = &own_error {
+            // This aborts the request, so that the daemon does not import an incomplete archive.
+            let _ = pieces.pieces.blocking_send(Err(error.kind().into()));
         }
+        own_error
     });
     let sent = stream::unfold(sent, |mut sent| async { Some((sent.recv().await?, sent)) });
     let options =
@@ -65,10 +71,27 @@ pub async fn ensure(docker: &Docker) -> Result<String, bollard::errors::Error> {
     let body = bollard::body_try_stream(sent);
     let imported: Result<Vec<_>, _> =
         docker.create_image(Some(options), Some(body), None).try_collect().await;
-    let _ = written.await;
-    imported?;
+    if let Some(error) = written.await.map_err(|error| image_failure(&error))? {
+        return Err(image_failure(&error));
+    }
+    imported.map_err(|error| daemon_failure(&error))?;
     remove_old_images(docker, &name).await;
     Ok(name)
+}
+
+fn image_failure(reason: &dyn std::fmt::Display) -> Failure {
+    let message = format!("cannot create the image of native steps: {reason}");
+    Failure::Infra { reason: codes::INFRA_NATIVE_IMAGE, message }
+}
+
+/// Converts an error of the daemon about the image, which is never the fault of a task.
+pub fn daemon_failure(error: &bollard::errors::Error) -> Failure {
+    let message = error::error_message(error);
+    if error::is_unreachable(error) || error::is_disk_full(&message) {
+        Failure::from_docker(IMAGE_NAME, error)
+    } else {
+        image_failure(&message)
+    }
 }
 
 /// Removes unused images for native steps that earlier versions have created.

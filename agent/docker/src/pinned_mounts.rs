@@ -23,15 +23,20 @@ use tenon_confined::ConfinedDir;
 use tenon_entrypoint::{SOURCE_CHANGED, pinned};
 use tenon_task::failure::Failure;
 use tenon_task::pod::{Bind, ENTRYPOINT, PodPlan, PodRefusal};
+use tenon_task::runner::unexpected_exit;
 
 use super::remote::{image, remove_volume};
-use super::{create, error, helper};
+use super::{create, error, error_output, helper};
 use crate::codes;
 use crate::error::DockerFailure as _;
 
 /// Maximum total size in bytes of the read-only files that are copied because they cannot get a hard
 /// link.
 const MAX_COPIED_BYTES: u64 = 256 << 20;
+
+/// The errors for a mount whose source a task has removed or replaced.
+const CHANGED_PATH_ERRORS: [&str; 3] =
+    ["no such file or directory", "not a directory", "too many levels of symbolic links"];
 
 /// The mounts of an attempt whose sources tasks can replace.
 #[derive(Debug, Default)]
@@ -44,13 +49,15 @@ pub struct PinnedMounts {
     directories: Vec<Bind>,
     /// One mount for each distinct file. It is read-only if all mounts of the file are.
     files: Vec<Bind>,
+    is_podman: bool,
 }
 
 impl PinnedMounts {
     /// Finds the mounts of a plan that must be pinned. `name` must be unique on the daemon, and
     /// `root` is the directory of the attempt.
-    pub fn find(plan: &PodPlan, name: String, root: &Path) -> PinnedMounts {
-        let mut pinned = PinnedMounts { name, root: root.to_owned(), ..PinnedMounts::default() };
+    pub fn find(plan: &PodPlan, name: String, root: &Path, is_podman: bool) -> PinnedMounts {
+        let mut pinned =
+            PinnedMounts { name, root: root.to_owned(), is_podman, ..PinnedMounts::default() };
         let binds = plan.containers().flat_map(|container| &container.binds);
         for bind in binds.filter(|bind| is_replaceable(bind)) {
             let is_directory = bind.confinement.as_ref().is_none_or(|it| it.is_directory);
@@ -93,6 +100,10 @@ impl PinnedMounts {
                 pin_file(bind, &ConfinedDir::open(&self.root)?, &file_name(number), &mut room)
             };
             pinned.map_err(|error| {
+                if matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+                {
+                    return Failure::Files(error);
+                }
                 refusal(&format!(
                     "cannot mount the single file {} safely: {error}; mount its directory, or set \
                      readOnly: true for files of at most {} MiB in total",
@@ -129,7 +140,7 @@ impl PinnedMounts {
                 .max_by_key(|(rest, _)| rest.components().count())
                 .map_or_else(|| (source.clone(), Path::new("")), |(rest, parent)| (parent, rest));
             let volume = self.volume_name(number);
-            let request = volume_request(&volume, &source, &labels);
+            let request = volume_request(&volume, &source, &labels, self.is_podman);
             docker.create_volume(request).await.map_err(failed)?;
             mounts.push(create::volume_mount(&volume, &pinned::pinned_path(number), true));
             mounts.push(helper::bind(&root, &pinned::root_path(number), true));
@@ -138,13 +149,15 @@ impl PinnedMounts {
         let image = image::ensure(docker).await;
         let image =
             image.map_err(|error| Failure::Infra { reason: error.code, message: error.message })?;
+        let mut host_config = helper::host_config(mounts, helper::Processes::Own);
+        host_config.log_config = Some(error_output::log_config());
         let body = ContainerCreateBody {
             image: Some(image),
             user: Some("0".to_owned()),
             entrypoint: Some(vec![ENTRYPOINT.to_owned()]),
             cmd: Some(arguments),
             labels: Some(labels),
-            host_config: Some(helper::host_config(mounts, helper::Processes::Own)),
+            host_config: Some(host_config),
             ..ContainerCreateBody::default()
         };
         let options = CreateContainerOptionsBuilder::default().name(&self.name).build();
@@ -155,12 +168,15 @@ impl PinnedMounts {
         if let Err(error) = docker.start_container(&self.name, None::<StartContainerOptions>).await
         {
             let message = error::error_message(&error);
-            let is_changed = message.contains("failed to mount local volume");
+            let is_changed = message.contains("failed to mount local volume")
+                && CHANGED_PATH_ERRORS.iter().any(|text| message.contains(text));
             return Err(if is_changed { self.changed(&message) } else { failed(error) });
         }
         let mut line = Vec::new();
         while !line.ends_with(b"\n") {
-            let part = output.next().await.ok_or_else(|| self.helper_failure())?;
+            let Some(part) = output.next().await else {
+                return Err(self.explain_failed_start(docker).await);
+            };
             line.extend_from_slice(&part.map_err(failed)?.into_bytes());
         }
         match String::from_utf8_lossy(&line).trim_end() {
@@ -189,6 +205,13 @@ impl PinnedMounts {
     fn changed(&self, problem: &str) -> Failure {
         let targets: Vec<&str> = self.directories.iter().map(|bind| &*bind.target).collect();
         refusal(&format!("cannot mount {}: {SOURCE_CHANGED}: {problem}", targets.join(" or ")))
+    }
+
+    /// Returns the failure of a helper container that has ended without printing its result.
+    async fn explain_failed_start(&self, docker: &Docker) -> Failure {
+        let code = helper::wait_for_exit(docker, &self.name).await;
+        let code = code.ok().and_then(|code| code.try_into().ok());
+        unexpected_exit(&self.name, code, Some(&error_output::read(docker, &self.name).await))
     }
 
     fn helper_failure(&self) -> Failure {
@@ -235,14 +258,22 @@ fn volume_request(
     name: &str,
     path: &Path,
     labels: &HashMap<String, String>,
+    is_podman: bool,
 ) -> VolumeCreateRequest {
     // With `rbind`, removing a volume that a link has redirected could unmount parts of the machine.
     let options = [("type", "none"), ("o", "bind"), ("device", &*path.to_string_lossy())]
         .map(|(key, value)| (key.to_owned(), value.to_owned()));
+    let mut options = HashMap::from(options);
+    if is_podman {
+        options.insert(create::PODMAN_NO_COPY.to_owned(), String::new());
+        // Podman changes the owner and the mode of an empty volume, unless it has the option `uid`.
+        // The kernel ignores this option for a bind mount.
+        options.insert("o".to_owned(), "bind,uid=0".to_owned());
+    }
     VolumeCreateRequest {
         name: Some(name.to_owned()),
         driver: Some("local".to_owned()),
-        driver_opts: Some(HashMap::from(options)),
+        driver_opts: Some(options),
         labels: Some(labels.clone()),
         ..VolumeCreateRequest::default()
     }

@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::atomic::Ordering;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::task::{Poll, ready};
 use std::time::Duration;
 
@@ -82,6 +82,8 @@ struct ContainerFiles {
     /// The path of the spec file, which contains the command. The entrypoint deletes the file's
     /// content as its first action.
     spec: PathBuf,
+    /// The error output of the launcher and the entrypoint, once the container has exited.
+    error_output: Arc<OnceLock<String>>,
 }
 
 impl ContainerFiles {
@@ -124,7 +126,10 @@ impl ContainerFiles {
                 reason: codes::INFRA_HOST_LAUNCH,
                 message: format!("cannot start {}: {}", self.name, exited.error),
             }),
-            code => Ok(ContainerEvent::Exited(index, code)),
+            code => {
+                self.error_output.get_or_init(|| exited.error.clone());
+                Ok(ContainerEvent::Exited(index, code))
+            }
         }
     }
 }
@@ -258,6 +263,7 @@ impl<'a> HostContainers<'a> {
             files: ContainerFiles {
                 name: plan.container.clone(),
                 spec: plan.spec_dir.join(SPEC_FILE),
+                error_output: Arc::default(),
             },
             is_native: plan.is_native(),
             oom_baseline: OomBaseline::now(),
@@ -459,6 +465,10 @@ impl Containers for HostContainers<'_> {
             oom_killed: may_be_oom && info.map_or_else(claim_kill, ContainerInfo::is_oom_killed),
             ..ContainerDetails::default()
         }
+    }
+
+    async fn read_error_output(&self, index: usize) -> String {
+        self.containers[index].files.error_output.get().cloned().unwrap_or_default()
     }
 
     async fn abort(&self) -> Vec<(usize, Option<i32>)> {

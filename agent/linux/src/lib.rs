@@ -48,6 +48,7 @@ use tenon_task::cancel::Cancel;
 use tenon_task::directories::{check_mount_options, make_dir, remove_tree, remove_tree_async};
 use tenon_task::entrypoint_binary;
 use tenon_task::error::BackendError;
+use tenon_task::health::Health;
 use tenon_task::housekeeping::orphans::Orphans;
 use tenon_task::housekeeping::{DataInUse, claims as claims_of};
 use tenon_task::image_check::ImageUnavailable;
@@ -55,6 +56,7 @@ use tenon_task::owner::{disown_directory, own_directory};
 use tenon_task::pod::{PodDir, RecoveredWork, attempt_key, claims, runs_dir};
 use tenon_task::record::Mark;
 use tenon_task::runner::{self, open_shell, shell_options};
+use tenon_task::self_check::test_options;
 use tenon_task::shell::{ShellRequest, Streams};
 
 use attempt::HostContainers;
@@ -84,6 +86,7 @@ pub struct HostBackend {
     runtime: Option<Runtime>,
     /// Whether steps on the host run in a user namespace that has no rights on the machine.
     shifts_ids: bool,
+    health: Health,
 }
 
 impl HostBackend {
@@ -109,6 +112,7 @@ impl HostBackend {
             orphans: Mutex::default(),
             runtime: None,
             shifts_ids: false,
+            health: Health::default(),
         })
     }
 
@@ -276,7 +280,37 @@ impl Backend for HostBackend {
         cancel: &'a Cancel,
     ) -> BoxFuture<'a, ended::Outcome> {
         let make = |attempt| HostContainers::new(self, attempt);
-        Box::pin(runner::run(&self.options, task, sink, cancel, make))
+        Box::pin(async move {
+            let outcome = runner::run(&self.options, task, sink, cancel, make).await;
+            self.health.observe(&outcome);
+            outcome
+        })
+    }
+
+    fn run_test_task<'a>(
+        &'a self,
+        task: &'a TaskInvocation,
+        sink: &'a dyn Sink,
+        cancel: &'a Cancel,
+    ) -> Option<BoxFuture<'a, ended::Outcome>> {
+        let attempt = task.attempt.as_ref()?;
+        Some(Box::pin(async move {
+            let options = test_options(&self.options);
+            let make = |attempt| HostContainers::new(self, attempt);
+            let outcome = runner::run(&options, task, sink, cancel, make).await;
+            let removal = async {
+                self.remove_attempt(&PodDir::of(&options.data_dir, &attempt_key(attempt))?).await?;
+                self.remove_tree(&self.run_dir(&attempt.run_id)).await
+            };
+            if let Err(error) = removal.await {
+                tracing::warn!(%error, "cannot remove the files of the self-check");
+            }
+            outcome
+        }))
+    }
+
+    fn health(&self) -> Health {
+        self.health.clone()
     }
 
     fn shell<'a>(

@@ -59,6 +59,17 @@ pub trait Backend: Send + Sync {
         cancel: &'a Cancel,
     ) -> BoxFuture<'a, ended::Outcome>;
 
+    /// Runs a task of the [self-check](crate::self_check) with the code of [`Backend::run_task`], and
+    /// removes all its files. Returns `None` if the backend runs no steps on this machine.
+    fn run_test_task<'a>(
+        &'a self,
+        _task: &'a TaskInvocation,
+        _sink: &'a dyn Sink,
+        _cancel: &'a Cancel,
+    ) -> Option<BoxFuture<'a, ended::Outcome>> {
+        None
+    }
+
     /// Returns the attempts and runs that an earlier process of this agent has left behind, so that
     /// the agent can continue them or clean up.
     fn recovered_work(&self) -> BoxFuture<'_, Result<RecoveredWork, BackendError>> {

@@ -8,9 +8,12 @@ pub const AGENT_LENT_DIRECTORY: &str = "agent/lent-directory"; // The agent cann
 pub const AGENT_NOEXEC: &str = "agent/noexec"; // The agent's directory is on a file system with the option `noexec`.
 
 pub const INFRA_AGENT_FILES: &str = "infra/agent-files"; // The agent cannot create or remove the files of the attempt.
+pub const INFRA_CONTAINER_START: &str = "infra/container-start"; // The machine cannot start a container, for example because of its security policy.
 pub const INFRA_CREDENTIALS: &str = "infra/credentials"; // The agent cannot get the task's credentials from the cluster.
 pub const INFRA_DISK_FULL: &str = "infra/disk-full"; // The agent's disk is full.
 pub const INFRA_IMAGE_STORE: &str = "infra/image-store"; // The agent's image store failed.
+pub const INFRA_NATIVE_IMAGE: &str = "infra/native-image"; // The agent cannot create the image of native steps.
+pub const INFRA_NATIVE_STEP: &str = "infra/native-step"; // A native step cannot run on the machine, for example because Git is missing.
 pub const INFRA_STEP_STOPPED: &str = "infra/step-stopped"; // Something other than the agent stopped a step or sidecar, such as a shutdown of the machine.
 
 pub const SHELL_REFUSED: &str = "shell/refused"; // A shell cannot be opened for this step.
@@ -25,6 +28,7 @@ pub const STEP_HTTP: &str = "step/http"; // The host or a redirect is not allowe
 pub const STEP_HTTP_ANSWER: &str = "step/http-answer"; // The response contains a value that means failure.
 pub const STEP_HTTP_STATUS: &str = "step/http-status"; // The response has an unexpected HTTP status.
 pub const STEP_INTERNAL: &str = "step/internal"; // The native step had an internal error.
+pub const STEP_PROGRAM: &str = "step/program"; // A program of the machine, such as Git, is missing or cannot run.
 pub const STEP_RESULT: &str = "step/result"; // A result cannot be written.
 pub const STEP_SECRET: &str = "step/secret"; // The Secret contains no credentials for Git.
 pub const STEP_SUBMODULE: &str = "step/submodule"; // A submodule is nested too deeply, or its address is not allowed.

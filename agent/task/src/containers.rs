@@ -164,6 +164,12 @@ pub trait Containers: Send + Sync {
         index: usize,
         may: bool,
     ) -> impl Future<Output = ContainerDetails> + Send;
+    /// Returns what a container has printed that has exited before its command started.
+    fn read_error_output(&self, index: usize) -> impl Future<Output = String> + Send;
+    /// Adds what the backend knows about the machine to the failure of an attempt.
+    fn explain_failure(&self, failure: Failure) -> Failure {
+        failure
+    }
     /// Tells the backend that the last command of a container has ended.
     fn mark_as_ended(&self, _index: usize) {}
 

@@ -3,34 +3,28 @@
 
 use std::sync::Arc;
 
-use tokio::sync::watch;
+use tenon_proto::agent::v1::ended::Outcome;
+use tokio::sync::{Notify, watch};
 
 /// The health of the backend: whether it can run steps, and if not, why. Clones share the same
 /// state.
-#[derive(Clone, Debug)]
-pub struct Health(Arc<watch::Sender<String>>);
-
-impl Default for Health {
-    fn default() -> Health {
-        Health(Arc::new(watch::Sender::new(String::new())))
-    }
+#[derive(Clone, Debug, Default)]
+pub struct Health {
+    trouble: watch::Sender<String>,
+    suspicion: Arc<Notify>,
 }
 
 impl Health {
     /// Returns the reason why the backend cannot run steps, as a message for the user. Empty if it
     /// can.
     pub fn trouble(&self) -> String {
-        self.0.borrow().clone()
+        self.trouble.borrow().clone()
     }
 
     /// Updates the backend's health and logs any change. `trouble` is the reason why the backend
     /// cannot run steps, or empty if it is healthy.
     pub fn set(&self, trouble: &str) {
-        let is_new = self.0.send_if_modified(|known| {
-            let is_new = known != trouble;
-            trouble.clone_into(known);
-            is_new
-        });
+        let is_new = self.set_silently(trouble);
         match trouble {
             _ if !is_new => {}
             "" => tracing::info!("the backend is available again, and new tasks are accepted"),
@@ -38,6 +32,27 @@ impl Health {
                 tracing::warn!("{trouble}; no new tasks are accepted until the problem is solved");
             }
         }
+    }
+
+    /// Like [`Health::set`], but logs nothing. Returns whether the health has changed.
+    pub fn set_silently(&self, trouble: &str) -> bool {
+        self.trouble.send_if_modified(|known| {
+            let is_new = known != trouble;
+            trouble.clone_into(known);
+            is_new
+        })
+    }
+
+    /// Requests a self-check if an attempt has ended with an infrastructure failure.
+    pub fn observe(&self, outcome: &Outcome) {
+        if matches!(outcome, Outcome::Infra(_)) {
+            self.suspicion.notify_one();
+        }
+    }
+
+    /// Waits until [`Health::observe`] has requested a self-check.
+    pub async fn until_suspect(&self) {
+        self.suspicion.notified().await;
     }
 
     /// Waits until the backend can no longer run steps, and returns the reason.
@@ -53,6 +68,6 @@ impl Health {
 
     /// Returns a receiver that is notified when the health of the backend changes.
     pub fn changes(&self) -> watch::Receiver<String> {
-        self.0.subscribe()
+        self.trouble.subscribe()
     }
 }

@@ -44,6 +44,7 @@ pub mod record;
 pub mod run_connections;
 pub mod runner;
 pub mod running_attempt;
+pub mod self_check;
 pub mod shell;
 pub mod step_spans;
 pub mod store_waits;

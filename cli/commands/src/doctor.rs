@@ -6,6 +6,7 @@ use std::path::Path;
 
 use serde::Serialize;
 use tenon_reporter::pretty::{Paint, format_size};
+use tenon_task::backend::BackendOptions;
 
 use crate::args::{DoctorArgs, KubeArgs};
 use crate::exit::{Exit, Failure};
@@ -38,23 +39,15 @@ impl From<tenon_task::doctor::Check> for CheckResult {
 pub fn doctor(args: &DoctorArgs, server: Option<&str>, state_dir: &Path) -> Result<Exit, Failure> {
     let data_dir = state_dir.join("agent");
     let state = check_state_directory(state_dir);
-    let mut docker_works = true;
-    let mut findings = Vec::new();
-    for check in check_docker(&data_dir, &args.resolve)? {
-        docker_works &= check.ok || !check.required;
-        findings.push(CheckResult::from(check));
-    }
-    let containers = tenon_linux_backend::check_containers(&data_dir, &args.resolve);
-    let runs_images = containers.iter().all(|check| check.ok || !check.required);
-    findings.extend(containers.into_iter().map(CheckResult::from));
-    let host = check_host(&data_dir);
-    // One working backend is sufficient. However, a run does not fall back to another backend if
-    // the user has selected a Docker daemon.
-    let falls_back =
-        (runs_images || host.ok) && tenon_docker_backend::endpoint::selected_daemon().is_none();
-    let works = state.ok && (docker_works || falls_back);
-    findings.splice(0..0, [state, report_disk_usage(state_dir)]);
-    findings.push(host);
+    let options = BackendOptions {
+        data_dir: data_dir.clone(),
+        images_dir: Some(tenon_images::store_directory(state_dir)),
+        ..BackendOptions::default()
+    };
+    let diagnosis = runtime()?.block_on(tenon_agent::doctor::diagnose(&options, &args.resolve));
+    let works = state.ok && diagnosis.works;
+    let mut findings = vec![state, report_disk_usage(state_dir)];
+    findings.extend(diagnosis.checks.into_iter().map(CheckResult::from));
     findings.extend(check_kubernetes(&data_dir, &args.kube)?);
     findings.extend(check_connections(server)?.into_iter().map(CheckResult::from));
     let value = serde_json::json!({"ok": works, "checks": findings});
@@ -84,11 +77,6 @@ pub fn doctor(args: &DoctorArgs, server: Option<&str>, state_dir: &Path) -> Resu
     Ok(if works { Exit::Success } else { Exit::Environment })
 }
 
-/// Checks whether steps can run in Docker containers on this machine.
-fn check_docker(data_dir: &Path, host: &str) -> Result<Vec<tenon_task::doctor::Check>, Failure> {
-    Ok(runtime()?.block_on(tenon_agent::doctor::checks(data_dir, host)))
-}
-
 /// Checks whether steps can run on the Kubernetes cluster that `--backend cluster` would use.
 fn check_kubernetes(data_dir: &Path, kube: &KubeArgs) -> Result<Vec<CheckResult>, Failure> {
     let options = kube.options();
@@ -103,15 +91,6 @@ fn check_kubernetes(data_dir: &Path, kube: &KubeArgs) -> Result<Vec<CheckResult>
         CheckResult { name: check.name.to_owned(), ok: check.ok, message: check.detail, hint }
     };
     Ok(checks.into_iter().map(finding).collect())
-}
-
-/// Checks whether steps can run directly on this machine, without Docker.
-fn check_host(data_dir: &Path) -> CheckResult {
-    let (ok, message, hint) = match tenon_linux_backend::probe(data_dir) {
-        Ok(()) => (true, "steps can run without Docker".to_owned(), ""),
-        Err(error) => (false, error.to_string(), "only needed where there is no Docker"),
-    };
-    CheckResult { name: "host".to_owned(), ok, message, hint: hint.to_owned() }
 }
 
 /// Reports how much disk space the stored runs and other files of Tenon take.

@@ -2,7 +2,6 @@
 //! image. Also executes a native step inside its container.
 
 use std::fmt::Write as _;
-use std::process::ExitCode;
 
 use serde_json::{Value, json};
 use tenon_steps::{DEFINITIONS, Definition, resolve_native_step};
@@ -14,10 +13,10 @@ use crate::inspect::{format_table, print_output};
 /// Executes a native step, which is a part of Tenon. This process runs inside the container of the
 /// step.
 pub fn run_native_step(name: &str) -> Result<Exit, Failure> {
-    match tenon_task::native::run(name) == ExitCode::SUCCESS {
-        true => Ok(Exit::Success),
-        // The native step has already printed its error.
-        false => Err(Failure::silent(Exit::Internal)),
+    match tenon_task::native::run(name) {
+        0 => Ok(Exit::Success),
+        // The native step has already printed its error. The code tells the agent its cause.
+        code => std::process::exit(code.into()),
     }
 }
 

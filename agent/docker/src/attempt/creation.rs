@@ -271,7 +271,7 @@ impl DockerContainers<'_> {
             Err(error) => {
                 // The cached information about the image may be outdated.
                 self.backend.images.forget(&image);
-                Err(Failure::from_docker(&format!("cannot create {name}"), &error))
+                Err(self.container_failure(&format!("cannot create {name}"), &error))
             }
         }
     }

@@ -11,10 +11,10 @@ use bollard::query_parameters::{EventsOptionsBuilder, InspectContainerOptions};
 use futures_util::stream::{self, BoxStream, StreamExt as _};
 use tenon_task::clock::now_ms;
 use tenon_task::failure::Failure;
-use tenon_task::runner::ContainerEvent;
+use tenon_task::runner::{ContainerEvent, Containers as _};
 use tokio::time::Instant;
 
-use super::{DockerContainers, labels};
+use super::{DockerContainers, PAUSE_CONTAINER, labels};
 use crate::error::DockerFailure as _;
 use crate::{error, remote};
 
@@ -39,6 +39,9 @@ impl DockerContainers<'_> {
                     return Ok::<_, Failure>(Some((news, (events, waiting))));
                 }
                 let broken = match events.next().await {
+                    Some(Ok(event)) if self.is_end_of_pause(&event) => {
+                        return Err(self.explain_end_of_pause().await);
+                    }
                     Some(Ok(event)) => {
                         waiting.extend(self.read(&event));
                         continue;
@@ -76,14 +79,32 @@ impl DockerContainers<'_> {
         self.backend.docker.events(Some(options)).boxed()
     }
 
+    /// Returns whether the pause container has ended too early. The steps then lose their network.
+    fn is_end_of_pause(&self, event: &EventMessage) -> bool {
+        let name = event.actor.as_ref().and_then(|actor| actor.attributes.as_ref()?.get("name"));
+        name.is_some_and(|name| Some(name) == self.pause.as_ref())
+            && event.action.as_deref() == Some("die")
+            && !self.attempt.cancel.stop.is_cancelled()
+    }
+
+    async fn explain_end_of_pause(&self) -> Failure {
+        if let Some(failure) = self.check_for_failure().await {
+            return failure;
+        }
+        let failure = self.find_failed_owner().await;
+        failure.unwrap_or_else(|| Failure::stopped_from_outside(&self.name(PAUSE_CONTAINER)))
+    }
+
     fn read(&self, event: &EventMessage) -> Option<ContainerEvent> {
         let actor = event.actor.as_ref()?;
         let index = self.containers.iter().position(|it| Some(&it.id) == actor.id.as_ref())?;
         match event.action.as_deref() {
             Some("die") => {
                 let attributes = actor.attributes.as_ref();
-                let code = attributes.and_then(|all| all.get("exitCode")?.parse().ok());
-                Some(self.exited(index, code.or(Some(1))))
+                let code = attributes.and_then(|all| {
+                    all.get("exitCode").or_else(|| all.get("containerExitCode"))?.parse().ok()
+                });
+                Some(self.exited(index, code))
             }
             Some("oom") => {
                 self.containers[index].oom_killed.store(true, Ordering::Relaxed);
@@ -129,7 +150,10 @@ impl DockerContainers<'_> {
                 Err(error) if error::http_status(&error) == Some(404) => {
                     waiting.push_back(self.exited(index, None));
                 }
-                Err(error) => return Err(Failure::docker_unavailable(&error)),
+                Err(error) => {
+                    let what = format!("cannot inspect {}", container.name);
+                    return Err(Failure::from_docker(&what, &error));
+                }
             }
         }
         waiting.push_back(ContainerEvent::SignalsLost);

@@ -99,7 +99,7 @@ async fn other_permissions_need_a_policy() {
     match &ran.outcome {
         // A daemon that does not have all permissions itself cannot grant them. The error shows
         // that they were requested.
-        Outcome::Refused(refused) => assert_eq!(refused.reason, "CreateContainerError"),
+        Outcome::Infra(infra) => assert_eq!(infra.reason, "infra/container-start"),
         _ => assert!(ran.log("s0").ends_with("NoNewPrivs:0\nSeccomp:0"), "{}", ran.log("s0")),
     }
 

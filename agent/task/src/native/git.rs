@@ -19,6 +19,7 @@ use tenon_webclient::{Url, is_loopback};
 use super::git_fetch::ObjectFormat;
 use super::git_modes::set_umask;
 use super::git_remote::remote_git;
+use super::programs::in_path;
 use super::{PRIVATE_DIR, git_lfs};
 use crate::codes;
 
@@ -27,6 +28,9 @@ use crate::codes;
 const MAX_PUSHES: u32 = 10;
 /// The maximum size of a Git command's output, in bytes.
 const MAX_OUTPUT_BYTES: usize = 4 << 20;
+/// The errors for a Git that exists but cannot start: `EPERM`, `ENOENT` for its interpreter or
+/// loader, and `ENOEXEC`.
+const START_ERRORS: [&str; 3] = ["(os error 1)", "(os error 2)", "(os error 8)"];
 /// The directory in which a clone stores the content of LFS files.
 const LFS_OBJECTS: &str = ".git/lfs/objects";
 /// The end of the error message if a server denies access.
@@ -73,8 +77,15 @@ async fn run_with(
     input: &str,
 ) -> Result<ProgramOutput> {
     git.run(dir, args, input.as_bytes(), MAX_OUTPUT_BYTES).await.map_err(|error| {
-        let help = "install git on the agent's machine";
-        Error::new(codes::STEP_GIT, format!("{error}; {help}"))
+        let message = error.to_string();
+        if in_path("git").is_none() {
+            let help = "install git on the agent's machine, and restart the agent";
+            Error::new(codes::STEP_PROGRAM, format!("{message}; {help}"))
+        } else if START_ERRORS.iter().any(|text| message.contains(text)) {
+            Error::new(codes::STEP_PROGRAM, message)
+        } else {
+            Error::new(codes::STEP_GIT, message)
+        }
     })
 }
 

@@ -73,7 +73,7 @@ pub(super) async fn upload(dir: &Path, commit: &str, url: &str, secret: &str) ->
 async fn configure_server(dir: &Path, commit: &str, url: &str, secret: &str) -> Result<GitConfig> {
     if in_path("git-lfs").is_none() {
         let message = "the agent's machine lacks git-lfs; install it, and restart the agent";
-        return Err(Error::new(codes::STEP_GIT, message));
+        return Err(Error::new(codes::STEP_PROGRAM, message));
     }
     let url = url.trim_end_matches('/');
     let (mut git, server) = match read_server(dir, commit).await? {

@@ -13,6 +13,7 @@ mod git_modes;
 mod git_remote;
 mod git_revision;
 mod http;
+pub(crate) mod machine_errors;
 pub(crate) mod mirror;
 pub(crate) mod plan;
 pub mod programs;
@@ -22,7 +23,6 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::Path;
-use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -36,6 +36,16 @@ use tenon_steps::{
 use tenon_tekton::pod::restore_native_params;
 
 use crate::codes;
+use machine_errors::EXIT_FAILED;
+
+/// The name of the native step that only the [self-check](crate::self_check) runs.
+pub(crate) const SELF_CHECK_STEP: &str = "self-check";
+/// The errors of Git, SSH and the HTTP client for a host name that cannot be resolved.
+const UNKNOWN_HOST_ERRORS: [&str; 3] =
+    ["Could not resolve host", "dns error", "failed to lookup address"];
+/// The advice for a host name that cannot be resolved.
+const UNKNOWN_HOST_HELP: &str = "; if only the machine's /etc/hosts knows this name, add it to \
+    podTemplate.hostAliases, because containers have their own file";
 
 /// The environment variable with the directories that a native step can access, separated by
 /// colons.
@@ -54,17 +64,34 @@ const PRIVATE_DIR: &str = "/tekton/creds";
 const BACKOFF: Backoff = Backoff::from_millis(2_000, 30_000);
 
 /// Runs the native step with this name, and returns its exit code.
-pub fn run(name: &str) -> ExitCode {
-    match try_run(name) {
+pub fn run(name: &str) -> u8 {
+    let ran = if name == SELF_CHECK_STEP { check_git() } else { try_run(name) };
+    match ran {
         Ok(outcome) => {
             outcome.output.iter().for_each(|line| println!("{line}"));
-            ExitCode::SUCCESS
+            0
         }
         Err(error) => {
-            eprintln!("{name}: {error} ({})", error.code);
-            ExitCode::FAILURE
+            let is_unknown_host = error.code == codes::STEP_UNREACHABLE
+                && UNKNOWN_HOST_ERRORS.iter().any(|text| error.message.contains(text));
+            let help = if is_unknown_host { UNKNOWN_HOST_HELP } else { "" };
+            eprintln!("{name}: {error}{help} ({})", error.code);
+            machine_errors::exit_code(&error)
         }
     }
+}
+
+fn create_runtime() -> Result<tokio::runtime::Runtime> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.map_err(|error| Error::new(codes::STEP_INTERNAL, error.to_string()))
+}
+
+/// Creates a repository in the working directory. The output is the reason if Git cannot do this.
+fn check_git() -> Result<Outcome> {
+    let (git, args) = (git::local_git(), ["init", "--quiet", "--template="]);
+    let created = create_runtime()?.block_on(git::run_checked(&git, Path::new("."), &args));
+    let output = created.err().map(|error| error.message).into_iter().collect();
+    Ok(Outcome { output, results: BTreeMap::new() })
 }
 
 fn try_run(name: &str) -> Result<Outcome> {
@@ -79,8 +106,7 @@ fn try_run(name: &str) -> Result<Outcome> {
     roots.split(':').try_for_each(|root| place.check_mount_path(root))?;
     let mut params = read_params()?;
     let limits = Limits::take(definition, &mut params)?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(|error| Error::new(codes::STEP_INTERNAL, error.to_string()))?;
+    let runtime = create_runtime()?;
     let done = runtime.block_on(async {
         let params = params.into();
         let attempts = run_with_retries(definition, &params, &place, limits.error_threshold);
@@ -162,7 +188,11 @@ async fn run_with_retries(
     let mut errors = 0;
     loop {
         let error = match attempt(definition.name, params.clone(), place, errors).await {
-            Err(error) if error.is_retryable => error,
+            Err(error)
+                if error.is_retryable && machine_errors::exit_code(&error) == EXIT_FAILED =>
+            {
+                error
+            }
             ended => return ended,
         };
         errors += 1;

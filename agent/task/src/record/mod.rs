@@ -14,4 +14,6 @@ pub use lines::{LONGEST_LINE, LineSplitter, OutputPosition};
 pub use mark::{IncompleteLine, Mark, PendingMark};
 pub(crate) use masker::MaskFile;
 pub use masker::{AttemptMasker, MASK_FILE};
-pub use reports::{ContainerDetails, NEVER_STARTED, output, sidecar_ended, step_ended};
+pub use reports::{
+    ContainerDetails, NEVER_STARTED, keep_last_line, output, sidecar_ended, step_ended,
+};

@@ -25,6 +25,15 @@ pub fn output(name: &str, sidecar: bool, lines: u32, chunk: Vec<u8>) -> report::
     report::What::Output(Output { container: name.to_owned(), sidecar, lines, chunk })
 }
 
+/// Replaces `line` with the last line of a chunk of output that is not blank, if there is one.
+pub fn keep_last_line(chunk: &[u8], line: &mut String) {
+    const MAX_CHARS: usize = 1000;
+    let Ok(chunk) = tenon_journal::output::unpack(chunk) else { return };
+    if let Some(last) = chunk.lines().filter(|line| !line.text.trim().is_empty()).last() {
+        *line = last.text.trim().chars().filter(|c| !c.is_control()).take(MAX_CHARS).collect();
+    }
+}
+
 /// Creates the report about the end of a step. If the attempt was being stopped, a failed step is
 /// reported as cancelled.
 pub fn step_ended(step: &str, ended: Ended, details: ContainerDetails) -> report::What {

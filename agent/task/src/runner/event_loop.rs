@@ -75,6 +75,8 @@ pub(super) struct ContainerState<'a> {
     pub own_signal: Option<Signal>,
     /// Whether the agent has stopped this sidecar while steps were running, because a probe failed.
     pub is_unhealthy: bool,
+    /// The last line that a native step has printed. Empty for other containers.
+    pub last_line: String,
 }
 
 /// The event loop of a running attempt, which starts, observes and stops its containers.
@@ -147,6 +149,7 @@ impl<'a, C: Containers> ContainerLoop<'a, C> {
                         || record.from.start_reported && !probe::has_ready_signal(plan),
                     own_signal: None,
                     is_unhealthy: false,
+                    last_line: String::new(),
                 }
             };
         let containers: Vec<_> =
@@ -364,7 +367,11 @@ impl<'a, C: Containers> ContainerLoop<'a, C> {
     async fn handle_event(&mut self, event: ContainerEvent) -> Result<(), Failure> {
         match event {
             ContainerEvent::Exited(container, code) => {
+                // The exit can arrive before the response to the start.
+                let is_starting =
+                    self.members(container).iter().any(|index| self.starting.contains(index));
                 for index in self.members(container) {
+                    self.containers[index].started |= is_starting;
                     self.handle_exit(index, code)?;
                 }
             }

@@ -13,6 +13,7 @@ pub mod images;
 mod results;
 mod shared_containers;
 mod shell;
+mod unexpected_exit;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -44,6 +45,7 @@ use crate::write_access::UserSource;
 use crate::{entrypoint_binary, inputs, test_reports};
 use shared_containers::{backend_indexes, backend_plan};
 pub use shell::{InteractiveContainers, open_shell, shell_options};
+pub use unexpected_exit::unexpected_exit;
 
 /// The data that a restarted agent needs to continue an attempt. It can contain Secrets, so it is
 /// only stored in memory.
@@ -270,7 +272,7 @@ async fn end<C: Containers>(
     }
     match ran {
         Ok(()) => Outcome::Ran(Ran {}),
-        Err(failure) => failure.into_outcome(&options.data_dir),
+        Err(failure) => containers.explain_failure(failure).into_outcome(&options.data_dir),
     }
 }
 

@@ -4,9 +4,10 @@ use tenon_entrypoint::frame::{Ended, Ending};
 use tenon_proto::agent::v1::{SidecarStarted, StepStarted, report::What};
 
 use super::event_loop::{ContainerLoop, ContainerState};
-use super::{Containers, Signal};
+use super::{Containers, Signal, unexpected_exit};
 use crate::clock::now_ms;
 use crate::failure::Failure;
+use crate::native::machine_errors;
 use crate::record::{self, ContainerDetails, NEVER_STARTED, PendingMark, RecordEvent};
 
 /// The exit code of a container that was killed by SIGKILL (128 + 9).
@@ -24,6 +25,9 @@ impl<C: Containers> ContainerLoop<'_, C> {
             }
             RecordEvent::Output { index, time_ms, lines, chunk, marked } => {
                 let plan = self.containers[index].plan;
+                if plan.is_native() {
+                    record::keep_last_line(&chunk, &mut self.containers[index].last_line);
+                }
                 let what = record::output(&plan.name, plan.is_sidecar(), lines, chunk);
                 self.attempt.sink.report(time_ms, what, Some(marked)).await;
                 Ok(())
@@ -31,6 +35,13 @@ impl<C: Containers> ContainerLoop<'_, C> {
             RecordEvent::Ended { index, time_ms, ended, marked } => {
                 if ended.external_stop_ms.is_some_and(|stop_ms| !self.is_own_stop(index, stop_ms)) {
                     return Err(self.explain_external_stop(index).await);
+                }
+                let container = &self.containers[index];
+                if !self.stopping
+                    && let Some(failure) =
+                        machine_errors::find_failure(container.plan, &ended, &container.last_line)
+                {
+                    return Err(failure);
                 }
                 if !self.containers[index].plan.is_sidecar() {
                     self.last_step_end_ms = self.last_step_end_ms.max(Some(time_ms));
@@ -49,16 +60,13 @@ impl<C: Containers> ContainerLoop<'_, C> {
                 let is_damaged = damage.is_some();
                 let ended = self.missing_result(index, damage);
                 let details = self.exit_details(index, &ended).await;
-                // The entrypoint ends without a result only if it fails, or if it is killed. Docker
-                // reports the exit code 0 for a container whose machine has lost power.
                 let container = &self.containers[index];
-                let has_failed = is_damaged || matches!(container.exit, Some(Some(1..128)));
-                let was_killed =
-                    ended.ending == Ending::Error && !has_failed && !details.oom_killed;
+                let is_unexplained =
+                    ended.ending == Ending::Error && !is_damaged && !details.oom_killed;
                 let is_own_kill =
                     self.stopping || self.killing || container.own_signal == Some(Signal::Kill);
-                if was_killed && !is_own_kill {
-                    return Err(self.explain_external_stop(index).await);
+                if is_unexplained && !is_own_kill {
+                    return Err(self.explain_missing_result(index).await);
                 }
                 self.report_end(index, now_ms(), ended, details, marked).await
             }
@@ -79,6 +87,22 @@ impl<C: Containers> ContainerLoop<'_, C> {
         let container = &self.containers[index].plan.container;
         let backend_failure = self.backend.check_for_failure().await;
         backend_failure.unwrap_or_else(|| Failure::stopped_from_outside(container))
+    }
+
+    /// Returns the failure of the attempt after a container has ended without a result.
+    async fn explain_missing_result(&mut self, index: usize) -> Failure {
+        if let Some(failure) = self.backend.check_for_failure().await {
+            return failure;
+        }
+        let container = &self.containers[index];
+        let members = self.members(container.backend_index);
+        // A command can write to the container's log, where its Secrets would not be masked.
+        let output = if members.iter().any(|&member| self.containers[member].command_started) {
+            None
+        } else {
+            Some(self.backend.read_error_output(container.backend_index).await)
+        };
+        unexpected_exit(&container.plan.container, container.exit.flatten(), output.as_deref())
     }
 
     /// Asks the backend about a container that has ended, and whether it ran out of memory.
