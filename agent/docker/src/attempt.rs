@@ -444,7 +444,7 @@ impl Containers for DockerContainers<'_> {
     }
 
     fn explain_failure(&self, failure: Failure) -> Failure {
-        self.name_confinement(failure)
+        self.add_machine_state(failure)
     }
 
     fn mark_as_ended(&self, index: usize) {

@@ -7,7 +7,7 @@ use tenon_task::failure::Failure;
 use crate::codes;
 
 /// Parts of the errors that a task causes with its user, working directory, memory limit or image.
-const TASK_ERRORS: [&str; 12] = [
+const TASK_ERRORS: [&str; 13] = [
     "unable to find user",
     "unable to find group",
     "no matching entries in",
@@ -15,6 +15,7 @@ const TASK_ERRORS: [&str; 12] = [
     "unmapped gid",
     "chdir",
     "cannot mkdir",
+    "workdir \"",
     "oom-killed",
     "unable to set memory limit",
     "invalid environment variable",
@@ -168,6 +169,7 @@ mod tests {
             (500, "unable to find user ci: no matching entries in passwd file", true),
             (400, "OCI runtime create failed: chdir to cwd (\"/a\"): permission denied", true),
             (400, "OCI runtime create failed: error mounting \"/a\": not a directory", true),
+            (500, "workdir \"/a\" exists on container c, but is not a directory", true),
             (500, "OCI runtime create failed: container init was OOM-killed", true),
             (400, "OCI runtime create failed: exec: \"entrypoint\": permission denied", false),
             (500, "OCI runtime create failed: unable to apply cgroup configuration", false),

@@ -49,13 +49,19 @@ impl DockerContainers<'_> {
         Some(unexpected_exit(name, code, Some(&output)))
     }
 
-    /// Adds the machine's security system to the message about a container that could not start.
-    pub(super) fn name_confinement(&self, mut failure: Failure) -> Failure {
-        if let Failure::Infra { reason: codes::INFRA_CONTAINER_START, message } = &mut failure
-            && let Some(confinement) = confinement::describe(&self.backend.machine)
-        {
-            *message = format!("{message}; {confinement}");
+    /// Adds an outage of the daemon or the machine's security system to the failure of a container
+    /// that could not start.
+    pub(super) fn add_machine_state(&self, failure: Failure) -> Failure {
+        let Failure::Infra { reason: codes::INFRA_CONTAINER_START, message } = &failure else {
+            return failure;
+        };
+        if !self.backend.monitor.health.trouble().is_empty() {
+            return Failure::docker_unavailable(message);
         }
-        failure
+        let Some(confinement) = confinement::describe(&self.backend.machine) else {
+            return failure;
+        };
+        let message = format!("{message}; {confinement}");
+        Failure::Infra { reason: codes::INFRA_CONTAINER_START, message }
     }
 }

@@ -47,7 +47,7 @@ pub(super) async fn run_containers<C: Containers>(
         Ok(()) if drive.stopping => Err(Failure::Stopped),
         Ok(()) => Ok(()),
         Err(failure) => {
-            drive.abort().await;
+            drive.abort(&failure).await;
             Err(failure)
         }
     }

@@ -235,8 +235,10 @@ impl<C: Containers> ContainerLoop<'_, C> {
     }
 
     /// Stops all containers after an error of the backend, and reports the rest of their output. If
-    /// the end of a container was not observed, no result is reported for it.
-    pub(super) async fn abort(&mut self) {
+    /// the end of a container was not observed, no result is reported for it. The same applies if the
+    /// machine has failed before the container's command started.
+    pub(super) async fn abort(&mut self, failure: &Failure) {
+        let is_lost = matches!(failure, Failure::Infra { .. });
         self.killing = true;
         for (container, code) in self.backend.abort().await {
             for index in self.members(container) {
@@ -248,7 +250,8 @@ impl<C: Containers> ContainerLoop<'_, C> {
         }
         while let Some(event) = self.record_events.recv().await {
             let is_unseen = matches!(&event, RecordEvent::Died { index, .. }
-                if self.containers[*index].exit.is_none());
+                if self.containers[*index].exit.is_none()
+                    || is_lost && !self.containers[*index].command_started);
             if !is_unseen {
                 // Only the first error is reported.
                 let _ = self.report_event(event).await;
