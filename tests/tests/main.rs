@@ -9,6 +9,7 @@ mod autoscaling;
 mod bad_input;
 mod boxed;
 mod breakpoints;
+mod broken_machines;
 mod cache_commands;
 mod cache_faults;
 mod cache_paths;

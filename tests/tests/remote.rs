@@ -504,6 +504,15 @@ fn podman_is_as_good_a_daemon() {
     tenon.run(task, &["-w", "w=own"]).expect(0);
     let owner = |file: &str| fs::metadata(tenon.dir().join("own").join(file)).unwrap().uid();
     assert_eq!(owner("made"), owner("README"), "what a step of another user leaves");
+    // The image has files at the mount point, which must not appear in the user's directory.
+    let task = "apiVersion: tekton.dev/v1\nkind: Task\nmetadata: {name: t}\nspec:\n  workspaces: [{name: w}]\n  steps:\n  \
+                - {name: a, image: localhost/busybox, command: [/tekton/bin/entrypoint, resolve, 127.0.0.1], \
+                volumeMounts: [{name: $(workspaces.w.volume), mountPath: /bin, subPath: empty}]}\n";
+    let empty = tenon.dir().join("own/empty");
+    fs::create_dir(&empty).unwrap();
+    std::os::unix::fs::chown(&empty, Some(1234), None).unwrap();
+    tenon.run(task, &["-w", "w=own"]).expect(0);
+    assert_eq!((fs::read_dir(empty).unwrap().count(), owner("empty")), (0, 1234));
     let left = docker(&["ps", "-aq"]).stdout(Stdio::piped()).output().unwrap();
     assert!(left.stdout.is_empty(), "containers are left");
     drop(podman);

@@ -129,9 +129,15 @@ fn run_docker_on(fleet: &Fleet, args: &[&str], name: &str) {
 #[test]
 fn a_container_that_a_user_stops_or_kills_is_lost() {
     let fleet = Fleet::start_on(Tenon::docker().allowing_its_directory(), 1, &[]);
-    for (action, container) in [("stop", "step-"), ("kill", "step-"), ("stop", "sidecar-db")] {
+    for (action, container) in [
+        (&["stop"][..], "step-"),
+        (&["kill"], "step-"),
+        (&["stop"], "sidecar-db"),
+        (&["rm", "--force"], "sidecar-db"),
+        (&["kill"], "pause"),
+    ] {
         let run = WaitingRun::start(&fleet, SIDECAR);
-        run_docker_on(&fleet, &[action], container);
+        run_docker_on(&fleet, action, container);
         run.expect_loss("infra/step-stopped");
     }
 }
