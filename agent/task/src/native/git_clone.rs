@@ -17,7 +17,7 @@ use super::git_remote::remote_git;
 use super::git_revision::{RemoteRevision, Revision, find, is_commit_id};
 use super::mirror::{self, Fetched, Mirror};
 use super::submodules::Submodules;
-use super::{EVENT_REF_VARIABLE, git_lfs, git_modes};
+use super::{EVENT_REF_VARIABLE, git_lfs, git_modes, machine_errors};
 
 /// Runs the step. If `is_retry` is true, the files of the earlier attempt are replaced.
 pub(super) async fn clone(
@@ -31,7 +31,10 @@ pub(super) async fn clone(
     let has_ordinary_modes = git_modes::prepare_clone(&directory);
     let outcome =
         fill_directory(place, config, &remote, merge_target, &directory_path(&directory)).await;
-    if has_ordinary_modes {
+    if outcome.as_ref().is_err_and(machine_errors::is_of_machine) {
+        // The task starts again, and its clone needs an empty directory. The first error counts.
+        let _ = place.empty_directory(&config.path, true);
+    } else if has_ordinary_modes {
         git_modes::mark(&directory);
     }
     place.restore_owner(&directory);

@@ -12,7 +12,7 @@ use crate::failure::Failure;
 use crate::pod::ContainerPlan;
 
 /// The exit code of a native step that has failed because of its task.
-pub(super) const EXIT_FAILED: u8 = 1;
+const EXIT_FAILED: u8 = 1;
 /// The exit code if a program of the machine is missing or cannot run (`EX_UNAVAILABLE`).
 const EXIT_MACHINE: u8 = 69;
 /// The exit code if a disk is full (`EX_IOERR`).
@@ -57,6 +57,11 @@ pub(super) fn exit_code(error: &Error) -> u8 {
     } else {
         EXIT_FAILED
     }
+}
+
+/// Returns whether the machine has caused an error.
+pub(super) fn is_of_machine(error: &Error) -> bool {
+    exit_code(error) != EXIT_FAILED
 }
 
 /// Returns the failure of the attempt if the machine has made a native step fail. `last_line` is

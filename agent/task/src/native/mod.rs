@@ -36,7 +36,6 @@ use tenon_steps::{
 use tenon_tekton::pod::restore_native_params;
 
 use crate::codes;
-use machine_errors::EXIT_FAILED;
 
 /// The name of the native step that only the [self-check](crate::self_check) runs.
 pub(crate) const SELF_CHECK_STEP: &str = "self-check";
@@ -188,11 +187,7 @@ async fn run_with_retries(
     let mut errors = 0;
     loop {
         let error = match attempt(definition.name, params.clone(), place, errors).await {
-            Err(error)
-                if error.is_retryable && machine_errors::exit_code(&error) == EXIT_FAILED =>
-            {
-                error
-            }
+            Err(error) if error.is_retryable && !machine_errors::is_of_machine(&error) => error,
             ended => return ended,
         };
         errors += 1;
