@@ -59,7 +59,7 @@ pub enum SinkChoice {
 /// read command lines.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
-    tenon sinks add audit --url https://example.com/hook --event run-end --outcome failed\n  \
+    tenon sinks add audit --url https://example.com/hook --event run-end --outcome failed,timeout,infrafailed\n  \
     tenon sinks add events --to cloudevents --url https://broker.example.com -n web\n  \
     tenon sinks add team-chat --to teams --url TEAMS_WEBHOOK_URL\n  \
     tenon sinks add room --to matrix --url https://matrix.example.com --room '!abc:example.com' --bearer MATRIX_TOKEN")]
