@@ -6,12 +6,12 @@ use tenon_tekton::duration::GoDuration;
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::load::{Diagnostic, Document, Severity};
 use tenon_tekton::object::Object;
-use tenon_tekton::pipelinerun::TENON_API_VERSION;
 use tenon_tekton::taskrun::{default_timeout, finally_timeout, tasks_timeout};
 use tenon_tekton::v1::{PipelineRun, PipelineSpec, PipelineTask};
 
 use crate::approval::ApprovalConditions;
 use crate::check::task_fields;
+use crate::ignored_rejections::is_approval;
 use crate::{TaskTime, codes};
 
 /// The maximum number of warnings, and of approvals that are compared with each run.
@@ -57,9 +57,9 @@ fn find_approvals(spec: &PipelineSpec) -> Vec<TimedApproval<'_>> {
 
 /// Returns the deadline of an `Approval` task, if it is a duration without variables.
 fn read_deadline(task: &PipelineTask) -> Option<GoDuration> {
-    let reference = task.task_ref.as_ref().map(|task| (&*task.api_version, &*task.kind));
-    let embedded = task.task_spec.as_ref().map(|task| (&*task.api_version, &*task.kind));
-    reference.or(embedded).filter(|kind| *kind == (TENON_API_VERSION, "Approval"))?;
+    if !is_approval(task) {
+        return None;
+    }
     let fields = task_fields(task, task.task_spec.as_ref().map(|embedded| &embedded.spec));
     match ApprovalConditions::parse(&fields).ok()?.deadline()? {
         TaskTime::After(millis) => Some(GoDuration(millis.saturating_mul(1_000_000))),

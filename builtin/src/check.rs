@@ -26,6 +26,7 @@ const MAX_ERRORS: usize = 1_000;
 pub fn check(documents: &[Document], flags: &FeatureFlags, budget: &Budget) -> Vec<Diagnostic> {
     let mut found = check_within(documents, flags, budget);
     found.extend(crate::approval_timeouts::check(documents, flags));
+    found.extend(crate::ignored_rejections::check(documents));
     found
 }
 

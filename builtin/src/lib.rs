@@ -14,6 +14,7 @@ pub mod codes;
 #[cfg(feature = "drivers")]
 pub mod drivers;
 mod fields;
+mod ignored_rejections;
 pub mod run;
 pub mod run_tree;
 pub mod wait;
