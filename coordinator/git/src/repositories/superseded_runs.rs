@@ -1,9 +1,10 @@
 //! Cancels the runs for older commits of a pull request or branch when a new run starts.
 
 use tenon_checks::CommitAge;
-use tenon_forge::Event;
+use tenon_fault::Result;
+use tenon_forge::{Event, EventKind};
 use tenon_proto::control::v1::Run;
-use tenon_service::StepError;
+use tenon_service::{ReadState as _, StepError, blocking};
 
 use super::RepositoryWorker;
 use super::existing_runs::RelatedRuns;
@@ -31,6 +32,9 @@ impl RepositoryWorker {
         others.retain(|run| {
             run.id < started.id && (selected.cancels == Some(true) || run.commit != started.commit)
         });
+        if event.kind == EventKind::Push {
+            others = self.keep_runs_of_pushes(others).await?;
+        }
         if others.is_empty() {
             return Ok(());
         }
@@ -46,10 +50,65 @@ impl RepositoryWorker {
         };
         self.cancel_all(&superseded, "replaced by a newer run").await
     }
+
+    /// Removes the runs that no push has started, such as those of schedules and manual starts.
+    async fn keep_runs_of_pushes(&self, runs: Vec<Run>) -> Result<Vec<Run>> {
+        let handle = self.handle.clone();
+        blocking(move || {
+            let state = handle.state()?;
+            let mut kept = Vec::new();
+            for run in runs {
+                if is_of_push(&run, |id| id.parse().map_or(Ok(None), |id| state.get_run(id)))? {
+                    kept.push(run);
+                }
+            }
+            Ok(kept)
+        })
+        .await
+    }
 }
 
 /// Returns whether a new run replaces older runs. This is the default for pull requests, and the
 /// annotation `cancel-in-progress` overrides it.
 fn cancels_older_runs(selected: &SelectedRun, event: &Event) -> bool {
     selected.cancels.unwrap_or(event.number.is_some())
+}
+
+/// Returns whether a push has started a run, or the original of a rerun. `find` looks up a run by
+/// its ID.
+fn is_of_push(run: &Run, find: impl Fn(&str) -> Result<Option<Run>>) -> Result<bool> {
+    let mut first = run.clone();
+    // An original is older than its rerun, so the chain ends.
+    while let Some(original) = first.rerun_of.as_deref().map(&find).transpose()?.flatten() {
+        first = original;
+    }
+    // Older releases stored no kind.
+    Ok(first.origin.is_some_and(|origin| matches!(origin.kind.as_str(), "push" | "unknown")))
+}
+
+#[cfg(test)]
+mod tests {
+    use tenon_proto::control::v1::RunOrigin;
+
+    use super::*;
+
+    fn run(kind: &str, rerun_of: Option<&str>) -> Run {
+        let origin = RunOrigin { kind: kind.to_owned(), ..RunOrigin::default() };
+        Run { origin: Some(origin), rerun_of: rerun_of.map(str::to_owned), ..Run::default() }
+    }
+
+    #[test]
+    fn a_push_only_replaces_the_runs_of_pushes_and_their_reruns() {
+        for (kind, original, expected) in [
+            ("push", None, true),
+            ("schedule", None, false),
+            ("person", None, false),
+            ("rerun", Some("push"), true),
+            ("rerun", Some("schedule"), false),
+        ] {
+            // The ID of each original is its kind.
+            let is_replaced = is_of_push(&run(kind, original), |id| Ok(Some(run(id, None))));
+            assert_eq!(is_replaced.unwrap(), expected, "{kind} {original:?}");
+        }
+    }
 }
