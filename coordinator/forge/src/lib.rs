@@ -15,6 +15,7 @@ mod address;
 mod admission;
 mod api;
 mod app;
+mod app_events;
 mod app_webhook;
 mod bitbucket;
 mod branch_snapshot;
@@ -54,6 +55,7 @@ pub use address::{is_same_server, remove_credentials, split_owner_and_name, to_w
 pub use admission::{Admission, UserTrust, decide_admission};
 pub use api::{ApiCall, CallOutcome, RepositoryApi, interpret_response};
 pub use app::{App, build_access_token_call, build_installation_call, parse_access_token};
+pub use app_events::check_app_events;
 pub use app_webhook::AppWebhook;
 pub use branch_snapshot::BranchSnapshot;
 pub use check_output::{FailedTest, RunDetails, TaskRow};

@@ -32,6 +32,9 @@ pub struct ConnectionState {
     pub error: String,
     /// The day on which the token expires according to the forge.
     pub token_expires: Option<String>,
+    /// The warning about the events to which the connection's GitHub App is not subscribed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub events_warning: Option<String>,
     /// The listed repositories, by their ID.
     pub repositories: BTreeMap<u64, Activity>,
     /// The selected repositories that are not members, with the reason.

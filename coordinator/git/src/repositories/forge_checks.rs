@@ -10,7 +10,8 @@ use tenon_forge::status_rights::{
 use tenon_forge::{
     ApiCall, CallOutcome, Forge, Repository, RepositoryApi, build_detection_calls,
     build_installation_call, build_status_probe_call, build_team_members_call,
-    build_token_rights_call, find_missing_token_rights, is_response_of, lacks_write_access,
+    build_token_rights_call, check_app_events, find_missing_token_rights, is_response_of,
+    lacks_write_access,
 };
 use tenon_proto::control::v1::RepositoryCheck;
 use tenon_service::StepError;
@@ -105,9 +106,20 @@ pub async fn check_forge(
     let has_write_access = statuses.good;
     let mut checks = vec![statuses];
     if has_write_access {
-        let checked = check_main_branch_right(client, repository, &api, &description.text()).await;
-        checks
-            .extend(checked.unwrap_or_else(|error| Some(unchecked("statuses", error.to_string()))));
+        match fetch_installation(client, repository).await {
+            Ok(installation) => {
+                let (installation, description) = (installation.as_deref(), description.text());
+                let checked =
+                    check_main_branch_right(client, &api, &description, installation).await;
+                checks.extend(
+                    checked.unwrap_or_else(|error| Some(unchecked("statuses", error.to_string()))),
+                );
+                // This is no failure, because polling still starts runs.
+                let warning = installation.and_then(check_app_events);
+                checks.extend(warning.map(|warning| unchecked("events", warning)));
+            }
+            Err(error) => checks.push(unchecked("statuses", error.to_string())),
+        }
     }
     let Some(call) = build_token_rights_call(&api) else { return checks };
     let comments = match find_missing_rights(client, &api, call).await {
@@ -125,21 +137,30 @@ pub async fn check_forge(
     checks
 }
 
+/// Returns GitHub's description of the installation of a repository's App, or `None` if the
+/// repository has no App.
+async fn fetch_installation(
+    client: &Client,
+    repository: &Repository,
+) -> Result<Option<String>, StepError> {
+    let Some(app) = &repository.app else { return Ok(None) };
+    let seconds = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+    let token = Some(app.create_jwt(seconds).map_err(StepError::Permanent)?);
+    let as_app = Repository { token, ..repository.clone() };
+    let Some(api) = as_app.forge_api(None) else { return Ok(None) };
+    Ok(Some(send_query(client, build_installation_call(&api)).await?.text().to_string()))
+}
+
 /// Checks that the credentials can report the results of the main branch. Returns `None` if write
 /// access to the repository is sufficient. `description` is the forge's description of it.
 async fn check_main_branch_right(
     client: &Client,
-    repository: &Repository,
     api: &RepositoryApi<'_>,
     description: &str,
+    installation: Option<&str>,
 ) -> Result<Option<RepositoryCheck>, StepError> {
-    let (right, requirement) = if let Some(app) = &repository.app {
-        let seconds = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-        let token = Some(app.create_jwt(seconds).map_err(StepError::Permanent)?);
-        let as_app = Repository { token, ..repository.clone() };
-        let Some(api) = as_app.forge_api(None) else { return Ok(None) };
-        let installation = send_query(client, build_installation_call(&api)).await?;
-        (parse_app_right(&installation.text()), APP_REQUIREMENT)
+    let (right, requirement) = if let Some(installation) = installation {
+        (parse_app_right(installation), APP_REQUIREMENT)
     } else if api.forge == Forge::GitLab
         && let Some([branch, protection]) = build_main_branch_calls(api, description)
     {

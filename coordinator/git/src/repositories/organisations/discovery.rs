@@ -215,6 +215,7 @@ impl RepositoryWorker {
         state: &mut ConnectionState,
     ) -> Result<(), StepError> {
         let session = Session::open(&self.handle, connection).await?;
+        state.events_warning.clone_from(&session.events_warning);
         let listing = session.list().await?;
         state.token_expires = listing.token_expires;
         let listing = listing.repositories;

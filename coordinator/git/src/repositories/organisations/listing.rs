@@ -2,7 +2,8 @@
 
 use tenon_fault::{Fault, Result, codes};
 use tenon_forge::{
-    CallOutcome, Connection, ListedRepository, OrganisationApi, Repository, parse_access_token,
+    CallOutcome, Connection, ListedRepository, OrganisationApi, Repository, check_app_events,
+    parse_access_token,
 };
 use tenon_limits::Limit;
 use tenon_replica::wall_clock::now;
@@ -28,6 +29,8 @@ pub struct Listing {
 pub(super) struct Session {
     client: Client,
     placeholder: Repository,
+    /// The warning about the events to which the connection's GitHub App is not subscribed.
+    pub(super) events_warning: Option<String>,
 }
 
 pub(super) fn organisation_api(placeholder: &Repository) -> Result<OrganisationApi<'_>, StepError> {
@@ -56,11 +59,15 @@ impl Session {
     ) -> Result<Self, StepError> {
         let mut placeholder = authenticate(connection)?;
         let client = handle.create_forge_client(&placeholder)?;
+        let mut events_warning = None;
         if connection.app.is_some() {
-            let token = request_app_token(&client, &organisation_api(&placeholder)?).await?;
+            let api = organisation_api(&placeholder)?;
+            let installation = fetch_installation(&client, &api).await?;
+            events_warning = check_app_events(&installation);
+            let token = request_app_token(&client, &api, &installation).await?;
             placeholder.token = Some(token);
         }
-        Ok(Session { client, placeholder })
+        Ok(Session { client, placeholder, events_warning })
     }
 
     /// Uses the access token that a member already has.
@@ -70,7 +77,8 @@ impl Session {
         member: &Repository,
     ) -> Result<Self, StepError> {
         let placeholder = Repository { token: member.token.clone(), ..connection.to_placeholder() };
-        Ok(Session { client: handle.create_forge_client(&placeholder)?, placeholder })
+        let client = handle.create_forge_client(&placeholder)?;
+        Ok(Session { client, placeholder, events_warning: None })
     }
 
     /// Describes the repository to which a path leads. Returns `None` if it has another owner.
@@ -133,7 +141,8 @@ impl Session {
     }
 }
 
-async fn request_app_token(
+/// Returns GitHub's description of the App's installation.
+async fn fetch_installation(
     client: &Client,
     api: &OrganisationApi<'_>,
 ) -> Result<String, StepError> {
@@ -149,8 +158,15 @@ async fn request_app_token(
         )),
         other => other,
     })?;
-    let call =
-        api.build_listing_token_call(&installation.text()).ok_or_else(unexpected_response)?;
+    Ok(installation.text().to_string())
+}
+
+async fn request_app_token(
+    client: &Client,
+    api: &OrganisationApi<'_>,
+    installation: &str,
+) -> Result<String, StepError> {
+    let call = api.build_listing_token_call(installation).ok_or_else(unexpected_response)?;
     let response = send_required(client, call).await?;
     Ok(parse_access_token(&response.text()).ok_or_else(unexpected_response)?.0)
 }

@@ -47,6 +47,7 @@ pub fn describe_warnings(connection: &Connection, state: &ConnectionState) -> Ve
             state.error
         ));
     }
+    warnings.extend(state.events_warning.clone());
     if !state.missing.is_empty() {
         let named = state.missing.iter().take(MAX_NAMED_REPOSITORIES);
         let more = if state.missing.len() > MAX_NAMED_REPOSITORIES { " and more" } else { "" };

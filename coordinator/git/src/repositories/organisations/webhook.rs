@@ -51,12 +51,23 @@ impl GitService {
         if connection.app.is_none() {
             return save_webhook(&client, &api.api, settings).await;
         }
-        let current = send_required(&client, api.build_app_webhook_call(None)).await?;
+        let current = send_required(&client, api.build_app_webhook_call(None)).await;
+        let current = current.map_err(|error| match error {
+            // The listing has proved the credentials, and the advice in this error is about tokens.
+            StepError::Permanent(_) => StepError::Permanent(
+                "GitHub does not show the App's webhook; activate it in the App's settings"
+                    .to_owned(),
+            ),
+            other => other,
+        })?;
         let current = OrganisationApi::read_field(&current.body, "url");
         // Any webhook of this cluster can be replaced, because the new one serves the whole App.
         if !current.is_empty() && !current.starts_with(&self.webhook_url("")) {
-            let why = "the App already sends its events to another address";
-            return Err(StepError::Permanent(why.to_owned()));
+            return Err(StepError::Permanent(format!(
+                "the App already sends its events to another address; to replace it, enter {} in \
+                 the App's settings",
+                settings.url
+            )));
         }
         send_required(&client, api.build_app_webhook_call(Some(settings))).await?;
         Ok(APP_WEBHOOK_ID.to_owned())
