@@ -190,6 +190,11 @@ pub struct Event {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-kinds" = ["step-end", "sidecar-end", "task-retry", "task-end"]))]
     pub usage: Option<ResourceUsage>,
+    /// The image in which the step or sidecar ran, as `NAME@sha256:DIGEST`, or as the ID of an image
+    /// that has no registry.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-kinds" = ["step-end", "sidecar-end"]))]
+    pub image_id: Option<String>,
     /// The preparation before the first step, if it pulled images or took at least a second.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-kinds" = ["task-retry", "task-end"]))]
@@ -359,6 +364,7 @@ impl Event {
             exit_code: None,
             duration_ms: None,
             usage: None,
+            image_id: None,
             prepared: None,
             tests: None,
             task_duration_ms: None,

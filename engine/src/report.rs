@@ -84,6 +84,9 @@ pub enum Report {
         oom_killed: bool,
         /// The image of the sidecar, as `name@sha256:DIGEST` or as an image ID.
         image_id: String,
+        /// See [`StepEnd::image_fingerprint`].
+        #[serde(default, skip_serializing_if = "String::is_empty")]
+        image_fingerprint: String,
         /// The ID of the container, such as `docker://0123abcd`.
         container_id: String,
         /// The CPU time, memory and I/O of the sidecar. `None` if the agent could not measure them.
@@ -303,6 +306,9 @@ pub struct StepEnd {
     pub message: String,
     /// The image of the step, as `name@sha256:DIGEST` or as an image ID.
     pub image_id: String,
+    /// A hash of the image's content, which is the same on all backends. Empty if it is unknown.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub image_fingerprint: String,
     /// The ID of the step's container, such as `docker://0123abcd`.
     pub container_id: String,
     /// The CPU time, memory and I/O of the step. `None` if the agent could not measure them.

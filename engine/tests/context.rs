@@ -232,6 +232,7 @@ fn the_end_of_a_task_sums_its_sidecars_and_artifacts() {
             stopped: true,
             oom_killed: false,
             image_id: String::new(),
+            image_fingerprint: String::new(),
             container_id: String::new(),
             usage: Some(usage),
         };

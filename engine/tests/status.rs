@@ -44,6 +44,7 @@ fn ends(steps: [(i32, Ending); 2], sidecar: Option<(i32, bool, bool)>) -> Sim {
                 stopped,
                 oom_killed,
                 image_id: String::new(),
+                image_fingerprint: String::new(),
                 container_id: String::new(),
                 usage: None,
             },

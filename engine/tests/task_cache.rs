@@ -557,3 +557,35 @@ fn an_ignored_param_cannot_disguise_a_task_as_another_one() {
     sim.next(number(2), "plain", run(script(cached("a", json!({})), "echo")));
     assert_eq!(sim.waiting().len(), 1, "the plain task must run");
 }
+
+#[test]
+fn agents_compare_fingerprints_once_all_coordinators_know_them() {
+    for (generation, compared, shown) in
+        [(16, "sha256:1", None), (17, "content:1", Some("sha256:1"))]
+    {
+        let submit = || {
+            let mut task = cached("a", json!({}));
+            task["taskSpec"]["steps"][0]["image"] = json!("tool");
+            let mut submission = run_of(vec![task]);
+            submission.context.get_or_insert_default().generation = Some(generation);
+            submission
+        };
+        let mut sim = Sim::with_export(submit());
+        let attempt = sim.begins_on("pr-a", "a");
+        let end = StepEnd {
+            step: "s".to_owned(),
+            image_id: "sha256:1".to_owned(),
+            image_fingerprint: "content:1".to_owned(),
+            task_results: writes(&[("r", "one")]),
+            ..StepEnd::default()
+        };
+        sim.step_ended(&attempt, end);
+        sim.end(&attempt, Outcome::Ran);
+        let event = sim.events.iter().find(|event| event.kind == Kind::StepEnd).unwrap();
+        assert_eq!(event.image_id.as_deref(), shown);
+
+        sim.next(number(8), "next", submit());
+        let attempt = sim.begins_on("next-a", "b");
+        assert_eq!(sim.engine.cached_images(&attempt), Some(map(&[("tool", compared)])));
+    }
+}

@@ -78,7 +78,7 @@ fn without_a_registry_the_first_command_uses_the_machine_and_says_so_once() {
 fn without_the_option_a_missing_image_fails_the_run() {
     let tenon = with_examples(Tenon::docker());
     tenon.file("map", UNREACHABLE_REGISTRY);
-    let run = tenon.tenon(&["run", "-f", "examples/hello.yaml", "--image-map", "map"]).expect(5);
+    let run = tenon.tenon(&["run", "-f", "examples/hello.yaml", "--image-map", "map"]).expect(3);
     assert!(run.stdout.contains("failed to pull") && !run.stdout.contains("HELLO"), "{run:?}");
     // The note is not optional.
     let quiet = run_readme_command(&tenon, 0, &["--image-map", "map", "--quiet"]).expect(0);

@@ -60,6 +60,7 @@ mod manual;
 mod members;
 mod metrics;
 mod monitoring;
+mod moving_tags;
 mod object_store;
 mod operators;
 mod output_limit;

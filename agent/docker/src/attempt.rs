@@ -19,6 +19,7 @@ use tenon_task::backend::Backend as _;
 use tenon_task::cache_support::{CacheSupport as _, IdMapping};
 use tenon_task::clock::now_ms;
 use tenon_task::failure::Failure;
+use tenon_task::image_resolution::ImageIdentity;
 use tenon_task::lending::OwnershipHelper as _;
 use tenon_task::pod::{DefaultEnv, PodPlan, READY_CONTENT, VisibleFiles};
 use tenon_task::probe::SidecarAccess;
@@ -114,7 +115,7 @@ struct InteractiveSettings {
 struct DockerContainer {
     id: String,
     name: String,
-    image_id: String,
+    image: ImageIdentity,
     has_memory_limit: bool,
     /// Whether the container may be running: the Docker daemon was asked to start it, and the agent
     /// has not seen its end yet.
@@ -204,7 +205,6 @@ impl<'a> DockerContainers<'a> {
     async fn wait_for_images(&self, plan: &PodPlan) -> Result<Vec<Image>, Failure> {
         tokio::select! {
             images = self.resolve_images(plan) => images,
-            () = self.attempt.cancel.stop.cancelled() => Err(Failure::Stopped),
             gone = wait_until_unavailable(self.backend) => Err(gone),
         }
     }
@@ -291,8 +291,8 @@ impl Containers for DockerContainers<'_> {
         true
     }
 
-    async fn image_ids(&self, plan: &PodPlan) -> Result<Vec<String>, Failure> {
-        Ok(self.wait_for_images(plan).await?.into_iter().map(|image| image.image_id).collect())
+    async fn image_ids(&self, plan: &PodPlan) -> Result<Vec<ImageIdentity>, Failure> {
+        Ok(self.wait_for_images(plan).await?.iter().map(Image::identity).collect())
     }
 
     fn id_mapping(&self, plan: &PodPlan) -> IdMapping {
@@ -305,7 +305,7 @@ impl Containers for DockerContainers<'_> {
 
     async fn prepare(&mut self, plan: &PodPlan) -> Result<SavedImages, Failure> {
         let images = self.wait_for_images(plan).await?;
-        if has_cached_result(plan, images.iter().map(|image| &image.image_id)) {
+        if has_cached_result(plan, images.iter().map(Image::identity)) {
             return Err(Failure::Known);
         }
         creation::write_specs(plan, &images)?;
@@ -313,7 +313,10 @@ impl Containers for DockerContainers<'_> {
     }
 
     fn prepared_image_ids(&self, saved: &SavedImages) -> Vec<String> {
-        saved.images.iter().map(|image| image.id.clone()).collect()
+        let identify = |Image { fingerprint, id, .. }: &Image| {
+            if fingerprint.is_empty() { id.clone() } else { fingerprint.clone() }
+        };
+        saved.images.iter().map(identify).collect()
     }
 
     async fn create(&mut self, plan: &PodPlan, saved: SavedImages) -> Result<(), Failure> {
@@ -432,7 +435,8 @@ impl Containers for DockerContainers<'_> {
             oom_killed = self.is_oom_killed(container).await;
         }
         ContainerDetails {
-            image_id: container.image_id.clone(),
+            image_id: container.image.id.clone(),
+            image_fingerprint: container.image.fingerprint.clone(),
             container_id: format!("docker://{}", container.id),
             oom_killed,
             ..ContainerDetails::default()

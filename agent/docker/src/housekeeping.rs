@@ -177,7 +177,6 @@ impl DockerBackend {
         };
         let mut is_gone = true;
         for name in names {
-            self.images.forget_id(&image.id);
             let none = None::<RemoveImageOptions>;
             match self.docker.remove_image(&name, none, None).await {
                 Ok(_) => {}

@@ -1,31 +1,42 @@
 //! Finds and pulls the images that Tasks refer to.
 
+mod inspection;
+
 use std::collections::HashMap;
-use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use bollard::Docker;
-use bollard::models::ImageInspect;
+use bollard::errors::Error;
 use bollard::query_parameters::{CreateImageOptionsBuilder, ListImagesOptions};
 use futures_util::StreamExt as _;
 use serde::{Deserialize, Serialize};
 use tenon_backoff::Backoff;
-use tenon_images::PullRecords;
 use tenon_images::credentials::Credentials;
+use tenon_images::{PullRecords, REFRESH_TIMEOUT, outdated_warning};
 use tenon_task::ImageMap;
-use tenon_task::backend::Sink;
+use tenon_task::backend::{BackendOptions, Sink};
 use tenon_task::clock::now_ms;
 use tenon_task::failure::Failure;
 use tenon_task::housekeeping::images::ImageUsage;
 use tenon_task::image_check::ImageUnavailable;
+use tenon_task::image_failure::{ImageError, PullCause};
 use tenon_task::image_map::has_tag;
+use tenon_task::image_resolution::{ImageIdentity, ImageRequest, ImageSource};
 use tenon_task::pod::PullPolicy;
 use tenon_tekton::pod::NATIVE_IMAGE;
 
-use super::{error, labels, native, registry};
-use crate::codes;
+use super::{error, native, registry};
 use crate::error::DockerFailure as _;
 
+/// The time in which a registry must respond to a pull. A refresh is also given up if it makes no
+/// progress for this time.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
+/// The advice for a full disk.
+const DISK_FULL_HELP: &str = "; free some space, for example with `docker system prune`";
+/// The advice for a registry that the Docker daemon cannot use.
+const REGISTRY_HELP: &str =
+    "; check the registry, and the network and proxy settings of the Docker daemon";
 /// The backoff for retrying an image pull after a temporary registry error.
 const PULL_BACKOFF: Backoff = Backoff::from_millis(1_000, 9_000).growing_by(200);
 /// The maximum number of retries of a pull after temporary errors of the registry.
@@ -40,7 +51,7 @@ const MAX_REPORTED_IMAGES: usize = 100;
 /// An image that exists on this machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Image {
-    /// The reference by which the Docker daemon finds the image.
+    /// The reference from which containers are created. It is an ID, because a name can move.
     pub reference: String,
     /// The image ID that is shown in the status of a TaskRun (`imageID`).
     pub image_id: String,
@@ -56,6 +67,9 @@ pub struct Image {
     /// The `STOPSIGNAL` of the image, which containers receive instead of SIGTERM.
     #[serde(default)]
     pub stop_signal: String,
+    /// See [`ImageIdentity::fingerprint`].
+    #[serde(default)]
+    pub fingerprint: String,
     /// The variable `HOME` of the image. Empty if the image does not set it.
     #[serde(skip)]
     pub home: String,
@@ -64,35 +78,57 @@ pub struct Image {
     pub names: Vec<String>,
 }
 
-/// Finds images for steps on this machine, pulls missing ones, and caches information about them.
+impl Image {
+    /// Returns the identifiers of the image.
+    pub fn identity(&self) -> ImageIdentity {
+        ImageIdentity { id: self.image_id.clone(), fingerprint: self.fingerprint.clone() }
+    }
+}
+
+/// Finds images for steps on this machine, and pulls missing ones.
 pub struct Images {
     docker: Docker,
     map: ImageMap,
-    // Cached images by reference. Inspecting an image takes milliseconds, and a run needs the same
-    // image many times. Outdated entries are detected when a container is created.
-    known: Mutex<HashMap<String, Image>>,
+    /// The name of the agent in the labels of its containers.
+    owner: String,
     /// The last-use time of each image.
     used: Mutex<ImageUsage>,
     pulls: PullRecords,
 }
 
+impl ImageSource for Images {
+    type Image = Image;
+
+    /// Also records that the image was used.
+    async fn resolve(&self, request: ImageRequest<'_>) -> Result<Image, ImageError> {
+        let mut image = self.find(request).await?;
+        // If the Task specifies a digest, this digest is reported, even if the image comes from a
+        // mirror.
+        if request.name.contains('@') {
+            request.name.clone_into(&mut image.image_id);
+        }
+        if let Err(error) = self.usage().record_use(&image.id, now_ms()) {
+            tracing::warn!(%error, "cannot store which images were used");
+        }
+        Ok(image)
+    }
+}
+
 impl Images {
-    /// Creates an empty image cache, and loads the images' last-use times from `data_dir`.
-    pub fn new(docker: Docker, map: ImageMap, data_dir: &Path) -> Images {
-        let used = Mutex::new(ImageUsage::open(data_dir));
-        Images { docker, map, known: Mutex::default(), used, pulls: PullRecords::new(data_dir) }
+    /// Loads the records about images from the agent's directory.
+    pub fn new(docker: Docker, options: &BackendOptions) -> Images {
+        Images {
+            docker,
+            map: options.image_map.clone(),
+            owner: options.owner.name(),
+            used: Mutex::new(ImageUsage::open(&options.data_dir)),
+            pulls: PullRecords::new(&options.data_dir),
+        }
     }
 
     /// Locks and returns the last-use times of the images.
     pub fn usage(&self) -> MutexGuard<'_, ImageUsage> {
         self.used.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Removes an image with all its names from the cache, because it is about to be deleted from
-    /// this machine.
-    pub fn forget_id(&self, id: &str) {
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        known.retain(|_, image| image.id != id);
     }
 
     /// Returns the names of the images on this machine, starting with the newest image.
@@ -105,155 +141,132 @@ impl Images {
         names.into_iter().flat_map(|(_, names)| names).take(MAX_REPORTED_IMAGES).collect()
     }
 
-    /// Returns the image that a Task has specified, and pulls it if necessary. Records that the
-    /// image was used. Errors have the same messages as those of the kubelet.
-    pub async fn ensure(
-        &self,
-        name: &str,
-        policy: PullPolicy,
-        pull_configs: &[Vec<u8>],
-        sink: &dyn Sink,
-    ) -> Result<Image, PullError> {
-        let image = self.find(name, policy, pull_configs, sink).await?;
-        if let Err(error) = self.usage().record_use(&image.id, now_ms()) {
-            tracing::warn!(%error, "cannot store which images were used");
-        }
-        Ok(image)
-    }
-
-    /// Pulls an image that no attempt needs yet, unless this machine has it. A failure of the daemon
-    /// or the disk is no error here, because the first attempt reports it.
+    /// Pulls an image that no attempt needs yet, unless this machine has it.
     pub async fn fetch(
         &self,
         name: &str,
         pull_configs: &[Vec<u8>],
         sink: &dyn Sink,
     ) -> Result<(), ImageUnavailable> {
-        match self.ensure(name, PullPolicy::IfNotPresent, pull_configs, sink).await {
-            Err(PullError::Refused(message)) => Err(ImageUnavailable(message)),
-            Ok(_) | Err(PullError::Failed(_)) => Ok(()),
-        }
+        let request = ImageRequest { name, policy: PullPolicy::IfNotPresent, pull_configs, sink };
+        self.resolve(request).await.map(drop).or_else(ImageError::into_availability)
     }
 
-    async fn find(
-        &self,
-        name: &str,
-        policy: PullPolicy,
-        pull_configs: &[Vec<u8>],
-        sink: &dyn Sink,
-    ) -> Result<Image, PullError> {
+    async fn find(&self, request: ImageRequest<'_>) -> Result<Image, ImageError> {
+        let ImageRequest { name, policy, pull_configs, sink } = request;
         if name == NATIVE_IMAGE {
-            return self.native_step_image(name).await.map_err(PullError::Failed);
+            return self.native_step_image().await;
         }
-        let reference = self.map.replace(name).unwrap_or_else(|| name.to_owned());
-        if !is_safe_in_url(&reference) {
-            return Err(PullError::Refused(format!(
+        let reference = &self.map.replace(name).unwrap_or_else(|| name.to_owned());
+        if !is_safe_in_url(reference) {
+            return Err(ImageError::refused(format!(
                 "invalid image name {reference:?}; use the form [REGISTRY/]NAME[:TAG][@DIGEST]"
             )));
         }
-        if let Some(image) = self.find_local(&reference, name, policy).await? {
-            let allows = |configs| self.pulls.allows(&reference, &image.id, &image.names, configs);
+        let pull = Pull { reference, pull_configs, sink, is_refresh: false };
+        if let Some(image) = self.inspect(reference).await? {
+            let allows = |configs: &[Vec<u8>]| {
+                self.pulls.allows(reference, &image.id, &image.names, configs).map_err(store_error)
+            };
             if policy != PullPolicy::Always {
                 if allows(pull_configs)? {
+                    if policy == PullPolicy::Refresh {
+                        return self.refresh(image, pull).await;
+                    }
                     return Ok(image);
                 }
             } else if !pull_configs.is_empty() && allows(&[])? {
-                self.pulls.record_public(&reference, &image.id)?;
+                self.pulls.record_public(&image.id).map_err(store_error)?;
             }
         }
         if policy == PullPolicy::Never {
-            return Err(PullError::Refused(format!(
+            return Err(ImageError::refused(format!(
                 "Container image \"{reference}\" is not present with pull policy of Never"
             )));
         }
-        self.pull_and_record(&reference, name, pull_configs, sink).await
+        self.pull_and_record(pull).await
     }
 
-    /// Returns the image that a reference selects on this machine, regardless of who pulled it.
-    async fn find_local(
-        &self,
-        reference: &str,
-        name: &str,
-        policy: PullPolicy,
-    ) -> Result<Option<Image>, PullError> {
-        if policy != PullPolicy::Always
-            && let Some(image) = self.cached(reference, name)
-        {
-            return Ok(Some(image));
+    /// Pulls the current version of the image `local`, if this agent has pulled `local` by its tag.
+    /// If the pull fails, returns `local` and warns.
+    async fn refresh(&self, local: Image, pull: Pull<'_>) -> Result<Image, ImageError> {
+        let reference = pull.reference;
+        let is_pulled = self.pulls.is_last_pull(reference, &local.id).map_err(store_error)?;
+        if !is_pulled || reference.contains('@') {
+            return Ok(local);
         }
-        match self.docker.inspect_image(reference).await {
-            Ok(found) if is_saved_step(&found) => Ok(None),
-            Ok(found) => Ok(Some(self.remember(reference, name, &found))),
-            Err(error) if error::http_status(&error) == Some(404) => Ok(None),
-            Err(error) => Err(PullError::daemon(reference, &error)),
+        match self.pull_and_record(Pull { is_refresh: true, ..pull }).await {
+            Err(ImageError::Pull { message, .. }) => {
+                let cause = message.strip_prefix(&pull.error_prefix()).unwrap_or(&message);
+                pull.sink.note(&format!("warning: {}", outdated_warning(reference, cause))).await;
+                Ok(local)
+            }
+            result => result,
         }
     }
 
     /// Pulls an image, and records which credentials the registry has accepted.
-    async fn pull_and_record(
-        &self,
-        reference: &str,
-        name: &str,
-        pull_configs: &[Vec<u8>],
-        sink: &dyn Sink,
-    ) -> Result<Image, PullError> {
+    async fn pull_and_record(&self, pull: Pull<'_>) -> Result<Image, ImageError> {
+        let Pull { reference, pull_configs, sink, .. } = pull;
         let may_be_private = !pull_configs.is_empty();
-        let end_pull = || if may_be_private { self.pulls.end_pull(reference) } else { Ok(()) };
+        let end_pull = || {
+            if may_be_private {
+                self.pulls.end_pull(reference).map_err(store_error)
+            } else {
+                Ok(())
+            }
+        };
         if may_be_private {
-            self.pulls.begin_pull(reference)?;
+            self.pulls.begin_pull(reference).map_err(store_error)?;
         }
         let mut timer = PullTimer { reference, since: now_ms(), sink, failed: true };
-        let result = self.pull(reference, pull_configs, sink).await;
+        let mut is_abandoned = false;
+        let result = self.pull(pull, &mut is_abandoned).await;
         timer.failed = result.is_err();
         drop(timer);
-        // After other errors, the daemon may still have stored the image.
-        if matches!(result, Err(PullError::Refused(_))) {
+        // Unless the daemon has reported the error, it may still store the image.
+        if matches!(result, Err(ImageError::Pull { .. })) && !is_abandoned {
             end_pull()?;
         }
         let mut credentials = result?;
-        // Other spellings of the name now refer to the new image too.
-        self.known.lock().unwrap_or_else(PoisonError::into_inner).clear();
-        let found = self.docker.inspect_image(reference).await;
-        let found = found.map_err(|error| PullError::daemon(reference, &error))?;
-        let image = self.remember(reference, name, &found);
+        let image = self.inspect(reference).await?.ok_or_else(|| removed(reference))?;
         // The daemon answers a pull by digest from its cache of manifests, whatever the credentials.
+        let allows = || self.pulls.allows(reference, &image.id, &image.names, pull_configs);
         if reference.contains('@')
-            && self.pulls.ids()?.contains(&image.id)
-            && !self.pulls.allows(reference, &image.id, &image.names, pull_configs)?
+            && self.pulls.ids().map_err(store_error)?.contains(&image.id)
+            && !allows().map_err(store_error)?
         {
-            let result = self.ask_registry(reference, pull_configs).await;
+            let result = self.ask_registry(pull).await;
             if result.is_err() {
                 end_pull()?;
             }
             credentials = result?;
         }
         let login = credentials.and_then(Credentials::into_login);
-        self.pulls.record_pull(reference, &image.id, login.as_ref(), pull_configs)?;
+        let recorded = self.pulls.record_pull(reference, &image.id, login.as_ref(), pull_configs);
+        recorded.map_err(store_error)?;
         end_pull()?;
-        self.forget_deleted_images().await?;
+        self.forget_deleted_images().await.map_err(store_error)?;
         Ok(image)
     }
 
     /// Lets the daemon request a manifest from the registry, and returns the credentials that the
     /// registry has accepted.
-    async fn ask_registry(
-        &self,
-        reference: &str,
-        pull_configs: &[Vec<u8>],
-    ) -> Result<Option<Credentials>, PullError> {
+    async fn ask_registry(&self, pull: Pull<'_>) -> Result<Option<Credentials>, ImageError> {
+        let Pull { reference, pull_configs, .. } = pull;
         let all = registry::find_credentials(reference, pull_configs).await.credentials;
-        let mut refusal = String::new();
+        let mut errors = Vec::new();
         for credentials in all.into_iter().map(Some).chain([None]) {
             let converted = credentials.clone().map(registry::to_docker_credentials);
             match self.docker.inspect_registry_image(reference, converted).await {
                 Ok(_) => return Ok(credentials),
                 Err(error) if error::is_unreachable(&error) => {
-                    return Err(PullError::daemon(reference, &error));
+                    return Err(daemon_error(reference, &error));
                 }
-                Err(error) => refusal = error::error_message(&error),
+                Err(error) => errors.push(error::error_message(&error)),
             }
         }
-        Err(PullError::Refused(format!("failed to pull image \"{reference}\": {refusal}")))
+        Err(pull.error(errors, &[]))
     }
 
     /// Removes the pull records of images that the daemon no longer has.
@@ -269,112 +282,67 @@ impl Images {
 
     /// Returns the image for native steps (Tenon's built-in steps, such as `git-clone`), creating
     /// it if necessary.
-    async fn native_step_image(&self, name: &str) -> Result<Image, Failure> {
-        let reference = native::ensure(&self.docker).await?;
-        match self.cached(&reference, name) {
-            Some(image) => Ok(image),
-            None => {
-                let found = self.docker.inspect_image(&reference).await;
-                let found = found.map_err(|error| native::daemon_failure(&error))?;
-                Ok(self.remember(&reference, name, &found))
-            }
-        }
+    async fn native_step_image(&self) -> Result<Image, ImageError> {
+        let name = native::ensure(&self.docker).await.map_err(ImageError::Backend)?;
+        let image = self.inspect(&name).await?.ok_or_else(|| removed(&name))?;
+        // The tag is a hash of the programs, and the backend `containers` uses the same name.
+        Ok(Image { fingerprint: name, ..image })
     }
 
-    /// Evicts an image name from the cache to force a new lookup, since the name may now refer to a
-    /// different image.
-    pub fn refresh(&self, name: &str) {
-        self.forget(&self.map.replace(name).unwrap_or_else(|| name.to_owned()));
-    }
-
-    /// Removes an image from the cache, because it no longer exists on this machine.
-    pub fn forget(&self, reference: &str) {
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        known.remove(reference);
-    }
-
-    fn cached(&self, reference: &str, name: &str) -> Option<Image> {
-        let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut image = known.get(reference)?.clone();
-        drop(known);
-        if name.contains('@') {
-            image.image_id = name.to_owned();
-        }
-        Some(image)
-    }
-
-    fn remember(&self, reference: &str, name: &str, found: &ImageInspect) -> Image {
-        let mut image = describe(reference, found);
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        known.insert(reference.to_owned(), image.clone());
-        drop(known);
-        if name.contains('@') {
-            // If the Task specifies a digest, this digest is reported, even if the image comes from
-            // a mirror.
-            image.image_id = name.to_owned();
-        }
-        image
-    }
-
-    /// Pulls an image, and returns the credentials that the registry has accepted.
+    /// Pulls an image, and returns the credentials that the registry has accepted. Sets
+    /// `is_abandoned` if it has stopped waiting for the daemon.
     async fn pull(
         &self,
-        reference: &str,
-        pull_configs: &[Vec<u8>],
-        sink: &dyn Sink,
-    ) -> Result<Option<Credentials>, PullError> {
+        pull: Pull<'_>,
+        is_abandoned: &mut bool,
+    ) -> Result<Option<Credentials>, ImageError> {
+        let Pull { reference, pull_configs, sink, is_refresh } = pull;
         let found = registry::find_credentials(reference, pull_configs).await;
+        let notes: Vec<String> = found.failures.iter().map(ToString::to_string).collect();
         let mut all = found.credentials.into_iter().map(Some);
         let mut credentials = all.next().flatten();
-        let mut pauses = (0..MAX_PULL_RETRIES).map(|retries| PULL_BACKOFF.delay(retries));
-        let mut refusals: Vec<String> = Vec::new();
+        let max_retries = if is_refresh { 0 } else { MAX_PULL_RETRIES };
+        let mut pauses = (0..max_retries).map(|retries| PULL_BACKOFF.delay(retries));
+        let mut errors: Vec<String> = Vec::new();
         loop {
-            let error = match self.pull_once(reference, credentials.clone(), sink).await {
+            let text = match self.pull_once(pull, credentials.clone()).await {
                 Ok(()) => return Ok(credentials),
-                Err(error) => error,
+                Err(PullInterruption::Daemon(error)) if error::is_unreachable(&error) => {
+                    return Err(daemon_error(reference, &error));
+                }
+                Err(PullInterruption::Daemon(error)) => error::error_message(&error),
+                Err(PullInterruption::Silence(timeout)) => {
+                    *is_abandoned = true;
+                    let (prefix, seconds) = (pull.error_prefix(), timeout.as_secs());
+                    let message =
+                        format!("{prefix}the registry did not respond within {seconds} s");
+                    return Err(ImageError::Pull { cause: PullCause::Other, message });
+                }
             };
-            if error::is_unreachable(&error) {
-                return Err(PullError::daemon(reference, &error));
-            }
-            let text = error::error_message(&error);
-            if error::is_disk_full(&text) {
-                return Err(PullError::Failed(Failure::from_docker(
-                    "cannot pull the image",
-                    &error,
-                )));
-            }
-            if is_transient(&text)
+            let cause = PullCause::of_engine_message(reference, &text);
+            if cause == PullCause::Temporary
                 && let Some(pause) = pauses.next()
             {
                 sink.progress(&format!("waiting to repeat the pull of {reference}: {text}"), 0, 0);
                 tokio::time::sleep(pause).await;
                 continue;
             }
-            if !refusals.contains(&text) {
-                refusals.push(text);
-            }
+            errors.push(text);
             match all.next() {
-                Some(next) => credentials = next,
-                None => {
-                    let mut why = refusals.join("; with other credentials: ");
-                    found.failures.iter().for_each(|failure| why += &format!("; {failure}"));
-                    if why.contains("certificate signed by unknown authority") {
-                        why += UNKNOWN_CA_HELP;
-                    }
-                    return Err(PullError::Refused(format!(
-                        "failed to pull image \"{reference}\": {why}"
-                    )));
+                Some(next) if !matches!(cause, PullCause::DiskFull | PullCause::Store) => {
+                    credentials = next;
                 }
+                _ => return Err(pull.error(errors, &notes)),
             }
         }
     }
 
     async fn pull_once(
         &self,
-        reference: &str,
+        pull: Pull<'_>,
         credentials: Option<Credentials>,
-        sink: &dyn Sink,
-    ) -> Result<(), bollard::errors::Error> {
+    ) -> Result<(), PullInterruption> {
+        let Pull { reference, sink, is_refresh, .. } = pull;
         let what = format!("pulling {reference}");
         sink.progress(&what, 0, 0);
         // Without a tag, the daemon would pull all tags.
@@ -387,8 +355,16 @@ impl Images {
         let credentials = credentials.map(registry::to_docker_credentials);
         let mut progress = self.docker.create_image(Some(options), None, credentials);
         let mut layers: HashMap<String, (u64, u64)> = HashMap::new();
-        while let Some(info) = progress.next().await {
-            let info = info?;
+        // The daemon sends its first message when it has received the manifest.
+        let mut timeout = if is_refresh { REFRESH_TIMEOUT } else { RESPONSE_TIMEOUT };
+        loop {
+            let next = tokio::time::timeout(timeout, progress.next()).await;
+            let Some(info) = next.map_err(|_| PullInterruption::Silence(timeout))? else {
+                return Ok(());
+            };
+            let info = info.map_err(PullInterruption::Daemon)?;
+            // The daemon is silent while a pull waits for the downloads of other images.
+            timeout = if is_refresh { RESPONSE_TIMEOUT } else { Duration::MAX };
             let (Some(layer), Some(detail)) = (info.id, info.progress_detail) else {
                 continue;
             };
@@ -402,8 +378,50 @@ impl Images {
                 sink.progress(&what, done, total);
             }
         }
-        Ok(())
     }
+}
+
+/// The input of one pull.
+#[derive(Clone, Copy)]
+struct Pull<'a> {
+    reference: &'a str,
+    pull_configs: &'a [Vec<u8>],
+    sink: &'a dyn Sink,
+    /// Whether the machine has a usable copy, so that the pull is given up early.
+    is_refresh: bool,
+}
+
+impl Pull<'_> {
+    fn error_prefix(&self) -> String {
+        format!("failed to pull image \"{}\": ", self.reference)
+    }
+
+    /// Combines the daemon's errors for all credentials. The task is only at fault if the registry
+    /// has rejected each of them.
+    fn error(&self, mut errors: Vec<String>, notes: &[String]) -> ImageError {
+        errors.dedup();
+        let mut causes =
+            errors.iter().map(|text| PullCause::of_engine_message(self.reference, text));
+        let cause = causes.rfind(|cause| *cause != PullCause::Image).unwrap_or(PullCause::Image);
+        let mut message = self.error_prefix() + &errors.join("; with other credentials: ");
+        notes.iter().for_each(|note| message += &format!("; {note}"));
+        let has_unknown_ca = message.contains("certificate signed by unknown authority");
+        message += match cause {
+            _ if has_unknown_ca => UNKNOWN_CA_HELP,
+            PullCause::DiskFull => DISK_FULL_HELP,
+            PullCause::Temporary | PullCause::Other if !self.is_refresh => REGISTRY_HELP,
+            _ => "",
+        };
+        ImageError::Pull { cause, message }
+    }
+}
+
+/// The reason why a request for a pull has ended without an image.
+enum PullInterruption {
+    /// The daemon has reported an error, or is unreachable.
+    Daemon(Error),
+    /// The daemon has reported no progress for this time.
+    Silence(Duration),
 }
 
 /// Reports how long an image pull has taken, even if the attempt is stopped in the meantime.
@@ -421,79 +439,23 @@ impl Drop for PullTimer<'_> {
     }
 }
 
-/// Returns whether Tenon has created an image from a step's container, in order to open a shell.
-/// Tasks must not use such an image, because it can contain Secrets, and its ID is easy to guess:
-/// Docker accepts any prefix.
-fn is_saved_step(image: &ImageInspect) -> bool {
-    let labels = image.config.as_ref().and_then(|config| config.labels.as_ref());
-    labels.is_some_and(|labels| labels.contains_key(labels::OWNER))
-        && image.repo_tags.as_ref().is_none_or(Vec::is_empty)
-}
-
-fn describe(reference: &str, found: &ImageInspect) -> Image {
-    let config = found.config.clone().unwrap_or_default();
-    let digest = found.repo_digests.as_ref().and_then(|digests| digests.first());
-    let home = config.env.iter().flatten().rev().find_map(|it| it.strip_prefix("HOME="));
-    Image {
-        home: home.unwrap_or_default().to_owned(),
-        reference: reference.to_owned(),
-        image_id: digest.or(found.id.as_ref()).cloned().unwrap_or_default(),
-        entrypoint: config.entrypoint.unwrap_or_default(),
-        cmd: config.cmd.unwrap_or_default(),
-        user: config.user.unwrap_or_default(),
-        id: found.id.clone().unwrap_or_default(),
-        stop_signal: config.stop_signal.unwrap_or_default(),
-        names: found.repo_tags.iter().chain(&found.repo_digests).flatten().cloned().collect(),
+/// Converts the error of a request to the daemon that needs no registry.
+fn daemon_error(reference: &str, error: &Error) -> ImageError {
+    match Failure::from_docker(&format!("image \"{reference}\""), error) {
+        Failure::Refused { message, .. } => ImageError::refused(message),
+        failure => ImageError::Backend(failure),
     }
 }
 
-/// Returns whether a failed pull should be retried, because the error is temporary, such as a
-/// timeout. An image that does not exist is a permanent error.
-fn is_transient(text: &str) -> bool {
-    let text = text.to_lowercase();
-    [
-        "timeout",
-        "temporary failure",
-        "connection reset",
-        "unexpected eof",
-        "too many requests",
-        "toomanyrequests",
-        "500 internal",
-        "502 bad gateway",
-        "503 service",
-        "tls handshake",
-        "i/o timeout",
-    ]
-    .iter()
-    .any(|sign| text.contains(sign))
+/// Converts an error of the pull records.
+fn store_error(error: tenon_images::Error) -> ImageError {
+    ImageError::Pull { cause: PullCause::of_store_error("", &error), message: error.message }
 }
 
-/// The reason why an image is not available for a container.
-#[derive(Debug)]
-pub enum PullError {
-    /// The registry or the pull policy rejects the image. Contains the error message as the kubelet
-    /// would write it.
-    Refused(String),
-    /// The pull failed for a reason that has nothing to do with the image, such as a failure of the
-    /// Docker daemon.
-    Failed(Failure),
-}
-
-impl PullError {
-    fn daemon(reference: &str, error: &bollard::errors::Error) -> PullError {
-        match Failure::from_docker(&format!("image \"{reference}\""), error) {
-            Failure::Refused { message, .. } => PullError::Refused(message),
-            failure => PullError::Failed(failure),
-        }
-    }
-}
-
-impl From<tenon_images::Error> for PullError {
-    fn from(error: tenon_images::Error) -> PullError {
-        let is_disk_full = error.kind == tenon_images::ErrorKind::DiskFull;
-        let reason = if is_disk_full { codes::INFRA_DISK_FULL } else { codes::INFRA_IMAGE_STORE };
-        PullError::Failed(Failure::Infra { reason, message: error.message })
-    }
+/// Returns the error for an image that was deleted right after it was pulled or created.
+fn removed(reference: &str) -> ImageError {
+    let message = format!("the image {reference:?} was deleted before the task could use it");
+    ImageError::Backend(Failure::Infra { reason: crate::codes::INFRA_IMAGE_GONE, message })
 }
 
 /// Returns whether an image name can be part of a path in Docker's API. The client does not escape
@@ -514,21 +476,6 @@ mod tests {
         }
         for name in ["", "../containers/a", "a/get?", "a/get#", "%2e%2e/a", r"..\a"] {
             assert!(!is_safe_in_url(name), "{name}");
-        }
-    }
-
-    #[test]
-    fn temporary_pull_errors_are_detected() {
-        for (text, transient) in [
-            ("Get \"https://r/v2/\": net/http: TLS handshake timeout", true),
-            ("received unexpected HTTP status: 503 Service Unavailable", true),
-            ("toomanyrequests: You have reached your pull rate limit", true),
-            ("manifest for r/x:1 not found: manifest unknown", false),
-            ("pull access denied for x, repository does not exist", false),
-            ("dial tcp: lookup r on 1.1.1.1:53: no such host", false),
-            ("dial tcp 127.0.0.1:5000: connect: connection refused", false),
-        ] {
-            assert_eq!(is_transient(text), transient, "{text}");
         }
     }
 }

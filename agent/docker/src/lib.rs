@@ -153,7 +153,7 @@ impl DockerBackend {
             Arc::new(remote_files)
         });
         Ok(DockerBackend {
-            images: Images::new(docker.clone(), options.image_map.clone(), &options.data_dir),
+            images: Images::new(docker.clone(), &options),
             orphans: Mutex::default(),
             known_users: Default::default(),
             tree_remover: tree::TreeRemover::new(

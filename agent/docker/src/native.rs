@@ -85,7 +85,7 @@ fn image_failure(reason: &dyn std::fmt::Display) -> Failure {
 }
 
 /// Converts an error of the daemon about the image, which is never the fault of a task.
-pub fn daemon_failure(error: &bollard::errors::Error) -> Failure {
+fn daemon_failure(error: &bollard::errors::Error) -> Failure {
     let message = error::error_message(error);
     if error::is_unreachable(error) || error::is_disk_full(&message) {
         Failure::from_docker(IMAGE_NAME, error)

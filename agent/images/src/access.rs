@@ -48,6 +48,9 @@ struct Records {
 struct PulledImage {
     /// The full names by which the image was pulled.
     names: BTreeSet<String>,
+    /// Those of the `names` by which a later pull has got another image.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    former_names: BTreeSet<String>,
     public: bool,
     /// The hashes of the credentials with which the image was pulled.
     credentials: Vec<String>,
@@ -96,8 +99,13 @@ impl PullRecords {
     ) -> Result<()> {
         let login = login.filter(|login| all_logins_in(pull_configs).contains(login));
         self.update(|records| {
+            let name = full_name(reference);
+            for earlier in records.images.values_mut().filter(|image| image.names.contains(&name)) {
+                earlier.former_names.insert(name.clone());
+            }
             let pulled = records.images.entry(id.to_owned()).or_default();
-            pulled.names.insert(full_name(reference));
+            pulled.former_names.remove(&name);
+            pulled.names.insert(name);
             match login.map(|login| hash_credentials(id, login)) {
                 Some(hash) if pulled.credentials.contains(&hash) => {}
                 Some(hash) => push_limited(&mut pulled.credentials, hash, MAX_CREDENTIALS),
@@ -107,8 +115,18 @@ impl PullRecords {
     }
 
     /// Records that all tasks may use an image, even if it is later pulled with credentials.
-    pub fn record_public(&self, reference: &str, id: &str) -> Result<()> {
-        self.record_pull(reference, id, None, &[])
+    pub fn record_public(&self, id: &str) -> Result<()> {
+        self.update(|records| records.images.entry(id.to_owned()).or_default().public = true)
+    }
+
+    /// Returns whether the image `id` is the result of the last pull of `reference`. If it is not,
+    /// the owner of the machine has given it this name.
+    pub fn is_last_pull(&self, reference: &str, id: &str) -> Result<bool> {
+        let name = full_name(reference);
+        let is_current = |image: &PulledImage| {
+            image.names.contains(&name) && !image.former_names.contains(&name)
+        };
+        Ok(self.read()?.images.get(id).is_some_and(is_current))
     }
 
     /// Records that a container engine begins a pull. Until [`PullRecords::end_pull`], an image
@@ -204,6 +222,21 @@ fn push_limited(list: &mut Vec<String>, entry: String, limit: usize) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_the_image_of_the_last_pull_counts_as_pulled() {
+        let directory = tempfile::tempdir().unwrap();
+        let records = PullRecords::new(directory.path());
+        let pulled = || ["old", "new", "built"].map(|id| records.is_last_pull("app", id).unwrap());
+        records.record_public("built").unwrap();
+        records.record_pull("docker.io/library/app:latest", "old", None, &[]).unwrap();
+        assert_eq!(pulled(), [true, false, false]);
+        records.record_pull("app:latest", "new", None, &[]).unwrap();
+        records.record_pull("other", "built", None, &[]).unwrap();
+        assert_eq!(pulled(), [false, true, false]);
+        records.record_pull("app", "old", None, &[]).unwrap();
+        assert_eq!(pulled(), [true, false, false]);
+    }
 
     #[test]
     fn an_image_is_private_from_the_beginning_of_its_pull() {

@@ -80,6 +80,16 @@ impl Engine {
             .with_help(format!("`{self} images` shows the images that {self} has")))
     }
 
+    /// Converts the error about an invalid export to an error of the machine. For example, Docker's
+    /// containerd store omits a layer that another image has brought in another compression.
+    fn blame_for_invalid_archive(self, error: Error) -> Error {
+        if error.kind != ErrorKind::Invalid {
+            return error;
+        }
+        Error::new(ErrorKind::Store, format!("`{self} save` wrote an incomplete archive: {error}"))
+            .with_help(format!("push the image to a registry, or repair the image store of {self}"))
+    }
+
     /// Writes an image to the archive `path`.
     async fn save(self, id: &Digest, path: &Path, tracker: &ProgressTracker) -> Result<()> {
         let progress = tracker.start(Phase::Exporting, 0);
@@ -100,7 +110,7 @@ impl Engine {
         } else if problem.contains("no space left on device") {
             Err(Error::io("write", path)(rustix::io::Errno::NOSPC))
         } else {
-            Err(Error::new(ErrorKind::NotFound, format!("`{self} save` failed: {problem}")))
+            Err(Error::new(ErrorKind::Store, format!("`{self} save` failed: {problem}")))
         }
     }
 }
@@ -127,13 +137,18 @@ impl ImageStore {
         reference: &str,
         tracker: &ProgressTracker,
     ) -> Result<Option<Image>> {
+        let mut first_error = None;
         for engine in &self.options().engines {
             match self.import_from(*engine, reference, tracker).await {
+                Ok(image) => return Ok(Some(image)),
                 Err(error) if matches!(error.kind, ErrorKind::NotFound | ErrorKind::Platform) => {}
-                result => return result.map(Some),
+                Err(error) => {
+                    first_error
+                        .get_or_insert(error.context(format!("cannot copy it from {engine}")));
+                }
             }
         }
-        Ok(None)
+        first_error.map_or(Ok(None), Err)
     }
 
     async fn import_from(
@@ -156,7 +171,9 @@ impl ImageStore {
                 let scratch = run_blocking(move |_| store.create_scratch_directory()).await?;
                 let archive = scratch.path.join("archive.tar");
                 engine.save(&id, &archive, tracker).await?;
-                let mut images = self.load_archive(&archive, Some(Vec::new()), tracker).await?;
+                let archive = self.open_archive(&archive, tracker).await;
+                let archive = archive.map_err(|error| engine.blame_for_invalid_archive(error))?;
+                let mut images = self.load_archive(archive, Some(Vec::new()), tracker).await?;
                 images
                     .pop()
                     .ok_or_else(|| Error::invalid("the exported archive contains no image"))?

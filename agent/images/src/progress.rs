@@ -86,6 +86,11 @@ impl ProgressTracker {
         done
     }
 
+    /// Returns whether the download or the unpacking of a layer has started.
+    pub(crate) fn has_started_layers(&self) -> bool {
+        self.activities().iter().any(|activity| activity.total > 0)
+    }
+
     /// Clears all tracked progress, before a retry or before the next image.
     pub(crate) fn reset(&self) {
         self.activities().clear();

@@ -419,6 +419,7 @@ impl<'a> FollowedAttempt<'a> {
                 let result = self.results[index].borrow().clone().unwrap_or_default();
                 let details = ContainerDetails {
                     image_id: result.image_id,
+                    image_fingerprint: String::new(),
                     container_id: result.container_id,
                     oom_killed: result.oom_killed,
                     stopping: false,

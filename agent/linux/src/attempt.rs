@@ -17,6 +17,7 @@ use tenon_entrypoint::{Launch, PATH_DENIED, PATH_MISSING, SOURCE_CHANGED, Shifte
 use tenon_task::backend::Backend as _;
 use tenon_task::cache_support::{CacheSupport as _, IdMapping};
 use tenon_task::failure::Failure;
+use tenon_task::image_resolution::ImageIdentity;
 use tenon_task::lending::OwnershipHelper as _;
 use tenon_task::pod::{self, DefaultEnv, PodPlan, SPEC_FILE, VisibleFiles};
 use tenon_task::policy::{HOST_NAME, UserIsolation};
@@ -313,10 +314,10 @@ impl Containers for HostContainers<'_> {
         self.backend.runtime.is_some()
     }
 
-    async fn image_ids(&self, plan: &PodPlan) -> Result<Vec<String>, Failure> {
+    async fn image_ids(&self, plan: &PodPlan) -> Result<Vec<ImageIdentity>, Failure> {
         let Some(runtime) = &self.backend.runtime else { return Ok(Vec::new()) };
         let images = runtime.resolve_images(&self.attempt, plan).await?;
-        Ok(images.into_iter().map(|image| image.image_id).collect())
+        Ok(images.into_iter().map(|image| image.identity()).collect())
     }
 
     fn id_mapping(&self, plan: &PodPlan) -> IdMapping {
@@ -368,7 +369,7 @@ impl Containers for HostContainers<'_> {
     }
 
     fn prepared_image_ids(&self, _saved: &LaunchPlan) -> Vec<String> {
-        self.image_locks.ids()
+        self.image_locks.fingerprints()
     }
 
     async fn create(&mut self, plan: &PodPlan, saved: LaunchPlan) -> Result<(), Failure> {
@@ -462,6 +463,7 @@ impl Containers for HostContainers<'_> {
         ContainerDetails {
             container_id: format!("{}://{pid}", self.backend.name()),
             image_id: info.map(|info| info.image_id.clone()).unwrap_or_default(),
+            image_fingerprint: info.map(|info| info.image_fingerprint.clone()).unwrap_or_default(),
             oom_killed: may_be_oom && info.map_or_else(claim_kill, ContainerInfo::is_oom_killed),
             ..ContainerDetails::default()
         }

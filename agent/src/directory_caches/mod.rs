@@ -35,7 +35,7 @@ use tenon_task::cache_mounts::{self, caches_dir};
 use tenon_task::cache_support::{IdMapping, StepUser};
 use tenon_task::directories::remove_tree_async;
 use tenon_task::failure::Failure;
-use tenon_task::pod::{PodDir, PodPlan, PullPolicy, attempt_key};
+use tenon_task::pod::{PodDir, PodPlan, attempt_key};
 use tenon_task::run_connections::note_connections;
 use tenon_task::running_attempt::{Attempt, DirectoryCaches};
 use tenon_tekton::mask::Masker;
@@ -153,7 +153,7 @@ impl AttemptCaches {
             return Ok(());
         }
         let paths: Vec<String> = state.caches.iter().map(|it| it.request.path.clone()).collect();
-        let users = support.step_users(attempt, &without_forced_pulls(plan), &paths).await?;
+        let users = support.step_users(attempt, plan, &paths).await?;
         mounts::add_missing_parents(&attempt.dir, plan, &users)?;
         let fs_group = plan.fs_group.as_ref().map(|grouped| grouped.group);
         state.users = main_users(plan, &users, fs_group);
@@ -168,8 +168,6 @@ impl AttemptCaches {
             let dir = CacheDir(caches_dir(&attempt.dir).join(index.to_string()));
             if cache.request.is_build_cache {
                 cache.key.set_config_maps(task, pod);
-                // The backend must identify the images exactly.
-                plan.remembering.get_or_insert_default();
             }
             let path = &cache.request.path;
             let points = &mut state.mount_points;
@@ -316,17 +314,6 @@ impl DirectoryCaches for AttemptCaches {
     ) -> BoxFuture<'a, ()> {
         Box::pin(self.after_steps(attempt, plan, has_run))
     }
-}
-
-/// Returns a plan for looking up the images of the steps. The backend pulls newer ones later.
-fn without_forced_pulls(plan: &PodPlan) -> PodPlan {
-    let mut plan = PodPlan { remembering: None, ..plan.clone() };
-    for container in plan.steps.iter_mut().chain(&mut plan.sidecars) {
-        if container.pull_policy == PullPolicy::Always {
-            container.pull_policy = PullPolicy::IfNotPresent;
-        }
-    }
-    plan
 }
 
 /// Returns the distinct users other than root that the steps run as, or only root if there are

@@ -11,6 +11,7 @@ pub const INFRA_AGENT_FILES: &str = "infra/agent-files"; // The agent cannot cre
 pub const INFRA_CONTAINER_START: &str = "infra/container-start"; // The machine cannot start a container, for example because of its security policy.
 pub const INFRA_CREDENTIALS: &str = "infra/credentials"; // The agent cannot get the task's credentials from the cluster.
 pub const INFRA_DISK_FULL: &str = "infra/disk-full"; // The agent's disk is full.
+pub const INFRA_IMAGE_PULL: &str = "infra/image-pull"; // The agent cannot pull an image, for example because its registry is unreachable or overloaded.
 pub const INFRA_IMAGE_STORE: &str = "infra/image-store"; // The agent's image store failed.
 pub const INFRA_NATIVE_IMAGE: &str = "infra/native-image"; // The agent cannot create the image of native steps.
 pub const INFRA_NATIVE_STEP: &str = "infra/native-step"; // A native step cannot run on the machine, for example because Git is missing.

@@ -11,6 +11,7 @@ use serde::de::DeserializeOwned;
 
 use crate::cache_support::IdMapping;
 use crate::failure::Failure;
+use crate::image_resolution::ImageIdentity;
 use crate::pod::{self, DefaultEnv, PodPlan, VisibleFiles};
 use crate::probe::SidecarAccess;
 use crate::record::{ContainerDetails, RecordFile};
@@ -89,12 +90,12 @@ pub trait Containers: Send + Sync {
     fn has_images(&self) -> bool {
         false
     }
-    /// Returns the current image ID of each container, and pulls missing images. Returns an empty
-    /// list if the containers have no images.
+    /// Identifies the image of each container, and pulls missing images. Returns an empty list
+    /// if the containers have no images.
     fn image_ids(
         &self,
         _plan: &PodPlan,
-    ) -> impl Future<Output = Result<Vec<String>, Failure>> + Send {
+    ) -> impl Future<Output = Result<Vec<ImageIdentity>, Failure>> + Send {
         ready(Ok(Vec::new()))
     }
     /// Returns how the files that the containers create appear on this machine.
@@ -118,7 +119,8 @@ pub trait Containers: Send + Sync {
         &mut self,
         plan: &PodPlan,
     ) -> impl Future<Output = Result<Self::Saved, Failure>> + Send;
-    /// Returns the ID of the image that [`Containers::prepare`] has chosen for each container.
+    /// Returns the fingerprint, or else the ID, of the image that [`Containers::prepare`] has
+    /// chosen for each container.
     fn prepared_image_ids(&self, saved: &Self::Saved) -> Vec<String>;
     /// Creates the containers of the attempt, but does not start them.
     fn create(

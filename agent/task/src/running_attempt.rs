@@ -10,6 +10,7 @@ use crate::backend_options::BackendOptions;
 use crate::cancel::Cancel;
 use crate::credentials::CredentialSources;
 use crate::failure::Failure;
+use crate::image_resolution::ResolvedImages;
 use crate::pod::{PodDir, PodPlan};
 use crate::record::PendingMark;
 use crate::step_spans::SpanForwarder;
@@ -32,6 +33,8 @@ pub struct Attempt<'a> {
     pub failed: OnceLock<(usize, i32)>,
     /// The name of the first step whose failure was ignored because of `onError: continue`.
     pub ignored_failure: OnceLock<String>,
+    /// The images that the attempt has chosen so far. Clones of the attempt share them.
+    pub images: ResolvedImages,
 }
 
 impl<'a> Attempt<'a> {
@@ -44,8 +47,19 @@ impl<'a> Attempt<'a> {
         sink: &'a dyn Sink,
         cancel: &'a Cancel,
     ) -> Attempt<'a> {
-        let (failed, ignored_failure) = Default::default();
-        Attempt { options, id, key, dir, sink, cancel, adopted: false, failed, ignored_failure }
+        let (failed, ignored_failure, images) = Default::default();
+        Attempt {
+            options,
+            id,
+            key,
+            dir,
+            sink,
+            cancel,
+            adopted: false,
+            failed,
+            ignored_failure,
+            images,
+        }
     }
 }
 

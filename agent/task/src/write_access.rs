@@ -11,7 +11,8 @@ use tenon_entrypoint::cache_job::Ids;
 
 use crate::cache_support::CacheSupport;
 use crate::failure::Failure;
-use crate::pod::{ContainerPlan, PodPlan, PullPolicy};
+use crate::image_resolution::common_pull_policy;
+use crate::pod::{ContainerPlan, PodPlan};
 use crate::running_attempt::Attempt;
 
 pub const WALK_LIMITS: WalkLimits = WalkLimits { depth: 256, entries: 10_000_000 };
@@ -57,11 +58,10 @@ pub async fn find_writers(
 ) -> Result<Writers, Failure> {
     let mut steps: Vec<ContainerPlan> =
         plan.containers().filter(|container| uses_files(container)).cloned().collect();
-    // The backend pulls these images again when it prepares the containers.
-    for step in steps.iter_mut().filter(|step| step.pull_policy == PullPolicy::Always) {
-        step.pull_policy = PullPolicy::IfNotPresent;
+    for step in &mut steps {
+        step.pull_policy = common_pull_policy(plan, step);
     }
-    let lookup = PodPlan { remembering: None, steps, sidecars: Vec::new(), ..plan.clone() };
+    let lookup = PodPlan { steps, sidecars: Vec::new(), ..plan.clone() };
     let users: Vec<Ids> = match source {
         UserSource::Unknown => return Ok(Writers::Unknown),
         UserSource::Plan => {

@@ -73,6 +73,7 @@ pub fn report_from_wire(report: proto::Report) -> Result<(AttemptId, Report), Mi
             stopped: ended.stopped,
             oom_killed: ended.oom_killed,
             image_id: ended.image_id,
+            image_fingerprint: ended.image_fingerprint,
             container_id: ended.container_id,
             usage: ended.usage.map(usage_from_wire),
         },
@@ -162,7 +163,7 @@ pub(crate) fn inputs_request_to_wire(request: InputsRequest<'_>) -> proto::Input
         Some(proto::CachedInputs {
             key: known.key.clone(),
             digest: known.inputs.as_ref()?.digest.clone(),
-            images: known.images.clone().into_iter().collect(),
+            images: known.image_identities().into_iter().collect(),
             snapshots: snapshots.map(|(name, it)| (name.clone(), it.id.clone())).collect(),
         })
     };
@@ -295,6 +296,7 @@ fn step_end_from_wire(ended: proto::StepEnded) -> StepEnd {
         step_results: ended.step_results.into_iter().collect(),
         message: ended.message,
         image_id: ended.image_id,
+        image_fingerprint: ended.image_fingerprint,
         container_id: ended.container_id,
         usage: ended.usage.map(usage_from_wire),
         artifacts: (!artifacts.step.is_empty() || !artifacts.task.is_empty())

@@ -57,6 +57,9 @@ pub struct CachedResult {
     /// The IDs of the images that the task used, by the names of the images. Other tasks can only
     /// use the result with the same images.
     pub images: BTreeMap<String, String>,
+    /// The fingerprints of the images, by their names. Unlike IDs, they are the same on all backends.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) fingerprints: BTreeMap<String, String>,
     /// The exit codes, results and other details of the steps.
     pub(crate) steps: Vec<StepEnd>,
     /// The size of the cached results and other data of the steps, in bytes.
@@ -91,6 +94,11 @@ impl CachedResult {
         self.workspaces.values()
     }
 
+    /// Returns the values with which an agent compares its images, by the names of the images.
+    pub fn image_identities(&self) -> BTreeMap<String, String> {
+        image_identities(&self.images, &self.fingerprints)
+    }
+
     pub(super) fn is_of_main_branch(&self) -> bool {
         self.traits.as_ref().is_some_and(|traits| traits.is_main_branch())
     }
@@ -120,6 +128,16 @@ impl CachedResult {
     pub fn snapshot_bytes(&self) -> u64 {
         self.workspaces.values().map(|snapshot| snapshot.bytes).sum()
     }
+}
+
+/// Returns the fingerprint of each image, or its ID if it has no fingerprint.
+pub(crate) fn image_identities(
+    ids: &BTreeMap<String, String>,
+    fingerprints: &BTreeMap<String, String>,
+) -> BTreeMap<String, String> {
+    ids.iter()
+        .map(|(name, id)| (name.clone(), fingerprints.get(name).unwrap_or(id).clone()))
+        .collect()
 }
 
 /// Returns the SHA-256 digest from the name of an image. `None` if the name contains no valid

@@ -38,7 +38,7 @@ use crate::run::Run;
 use crate::{AttemptId, Engine, RunId, StateError, Time};
 use attempt_state::{AttemptCacheState, LookupState};
 pub use cached_result::{CachedResult, Snapshot};
-pub(crate) use cached_result::{MAX_RESULT_BYTES, SnapshotBase, image_digest};
+pub(crate) use cached_result::{MAX_RESULT_BYTES, SnapshotBase, image_digest, image_identities};
 pub use check::check;
 pub use inputs::{InputsKey, InputsRequest, InputsUse};
 pub use limits::{TaskLimitChanges, TaskLimits};
@@ -383,7 +383,7 @@ impl Engine {
     /// not be cached.
     pub fn cached_images(&self, attempt: &AttemptId) -> Option<BTreeMap<String, String>> {
         let ticket = self.runs.get(&attempt.run)?.task_run(&attempt.task_run)?.memo.as_ref()?;
-        let known = ticket.known.as_ref().map(|known| known.images.clone());
+        let known = ticket.known.as_ref().map(|known| known.image_identities());
         matches!(ticket.lookup, LookupState::Runs | LookupState::Compares)
             .then(|| known.unwrap_or_default())
     }

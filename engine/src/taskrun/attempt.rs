@@ -63,6 +63,8 @@ pub(crate) struct SidecarEnd {
     pub(crate) stopped: bool,
     pub(crate) oom_killed: bool,
     pub(crate) image_id: String,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(crate) image_fingerprint: String,
     pub(crate) container_id: String,
 }
 

@@ -14,7 +14,7 @@ use crate::task_cache::attempt_state::{AttemptCacheState, LookupState};
 use crate::task_cache::recipe::{CACHE, MODE, OFF, REFRESH, TaskFingerprint};
 use crate::task_cache::{
     CacheMode, CacheStatus, CacheUse, CachedResult, HIDDEN_SECRET_MARK, InputsKey,
-    MAX_RESULT_BYTES, Snapshot, SnapshotBase, image_digest,
+    MAX_RESULT_BYTES, Snapshot, SnapshotBase, image_digest, image_identities,
 };
 use crate::{Time, codes};
 
@@ -279,11 +279,12 @@ impl TaskRunState {
         }
         let (workspaces, inputs) = self.cached_files(ticket)?;
         let pod = self.attempt.pod.as_ref().ok_or("the task has not run")?;
-        let images = self.images(pod)?;
+        let (images, fingerprints) = (self.images(pod)?, self.image_fingerprints(pod));
         let ends = self.attempt.steps.iter().filter_map(|step| step.end.as_ref());
         let steps = ends.map(|(_, end)| StepEnd {
             started_at: None,
             message: String::new(),
+            image_fingerprint: String::new(),
             container_id: String::new(),
             usage: None,
             ..end.clone()
@@ -299,7 +300,8 @@ impl TaskRunState {
         }
         let mut key = ticket.fingerprint.key.clone();
         if let Some(inputs) = &inputs {
-            key = hash(&["inputs", &key, &inputs.digest, &json!(images).to_string()], 32);
+            let identities = json!(image_identities(&images, &fingerprints)).to_string();
+            key = hash(&["inputs", &key, &inputs.digest, &identities], 32);
             bytes += json!(workspaces).to_string().len() as u64;
         }
         let has_namespace_limits = ctx.header.has_rules_of_generation_16();
@@ -316,6 +318,7 @@ impl TaskRunState {
             hits: 0,
             placed: ticket.placed.unwrap_or_default(),
             images,
+            fingerprints,
             steps,
             bytes,
             workspaces,
@@ -326,6 +329,23 @@ impl TaskRunState {
             duration_ms: ctx.header.has_warm_caches().then_some(duration_ms),
             traits: ticket.fingerprint.traits.clone(),
         })
+    }
+
+    /// Returns the fingerprints that the agent has reported, by the names of the images. A name with
+    /// a digest needs none.
+    fn image_fingerprints(&self, pod: &Pod) -> BTreeMap<String, String> {
+        let steps = pod.steps.iter().zip(&self.attempt.steps).filter_map(|(step, progress)| {
+            Some((&step.image, &progress.end.as_ref()?.1.image_fingerprint))
+        });
+        let sidecars = pod.sidecars.iter().zip(&self.attempt.sidecars);
+        let sidecars = sidecars.filter_map(|(sidecar, progress)| {
+            Some((&sidecar.image, &progress.end.as_ref()?.image_fingerprint))
+        });
+        steps
+            .chain(sidecars)
+            .filter(|(name, fingerprint)| !fingerprint.is_empty() && image_digest(name).is_none())
+            .map(|(name, fingerprint)| (name.clone(), fingerprint.clone()))
+            .collect()
     }
 
     /// Returns the IDs of the images that the attempt used, by the names of the images. The error

@@ -80,12 +80,20 @@ impl TaskRunState {
                 stopped,
                 oom_killed,
                 image_id,
+                image_fingerprint,
                 container_id,
                 usage,
             } => {
                 if let Some(index) = self.sidecar_index(&sidecar) {
-                    let end =
-                        SidecarEnd { time, exit_code, stopped, oom_killed, image_id, container_id };
+                    let end = SidecarEnd {
+                        time,
+                        exit_code,
+                        stopped,
+                        oom_killed,
+                        image_id,
+                        image_fingerprint,
+                        container_id,
+                    };
                     self.sidecar_ended(ctx, index, end, usage);
                 }
                 AttemptChange::None
@@ -230,6 +238,7 @@ impl TaskRunState {
         event.exit_code = Some(end.exit_code);
         event.duration_ms = Some((time.0 - began.0).max(0));
         event.usage = end.usage.and_then(ResourceUsage::known);
+        record_image(ctx, &mut event, &end.image_id, &mut end.image_fingerprint);
         self.attempt.steps[index].end = Some((time, end));
         ctx.log.push(ctx.header, event);
     }
@@ -279,6 +288,7 @@ impl TaskRunState {
                     stopped: true,
                     oom_killed: false,
                     image_id: String::new(),
+                    image_fingerprint: String::new(),
                     container_id: String::new(),
                 };
                 self.sidecar_ended(ctx, index, end, None);
@@ -327,7 +337,7 @@ impl TaskRunState {
         &mut self,
         ctx: &mut Context<'_>,
         index: usize,
-        end: SidecarEnd,
+        mut end: SidecarEnd,
         usage: Option<ResourceUsage>,
     ) {
         if self.attempt.sidecars[index].end.is_some() {
@@ -343,7 +353,23 @@ impl TaskRunState {
         event.exit_code = Some(end.exit_code);
         event.duration_ms = Some((time.0 - began.0).max(0));
         event.usage = usage.and_then(|usage| self.record_sidecar_usage(usage));
+        record_image(ctx, &mut event, &end.image_id, &mut end.image_fingerprint);
         self.attempt.sidecars[index].end = Some(end);
         ctx.log.push(ctx.header, event);
+    }
+}
+
+/// Adds the image ID to the event about the end of a container. Coordinators before generation 17
+/// know neither this key nor the fingerprint, so their runs get neither.
+fn record_image(
+    ctx: &Context<'_>,
+    event: &mut crate::event::Event,
+    id: &str,
+    fingerprint: &mut String,
+) {
+    if ctx.header.has_rules_of_generation_17() {
+        event.image_id = crate::event_buffer::non_empty(id);
+    } else {
+        fingerprint.clear();
     }
 }

@@ -243,7 +243,7 @@ fn an_image_that_is_not_there_is_named() {
             "apiVersion: tekton.dev/v1\nkind: TaskRun\nmetadata: {{name: t}}\nspec:\n  taskSpec:\n    steps: [{{name: s, image: '{image}', script: exit 1}}]\n"
         )
     };
-    let absent = "127.0.0.1:9/no/such:image";
+    let absent = "registry.invalid/no/such:image";
     let said = tenon.run(&yaml(absent), &[]).expect(5);
     let told = said.stdout + &said.stderr;
     assert_eq!(told.matches("failed to pull the image").count(), 1, "{told}");

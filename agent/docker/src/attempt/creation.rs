@@ -9,16 +9,16 @@ use bollard::models::{ContainerCreateBody, Mount};
 use bollard::query_parameters::CreateContainerOptionsBuilder;
 use futures_util::future::join_all;
 use tenon_task::failure::Failure;
-use tenon_task::pod::{self, Bind, ContainerPlan, PodPlan};
+use tenon_task::image_resolution::resolve_images;
+use tenon_task::pod::{Bind, ContainerPlan, PodPlan};
 use tenon_task::runner::Containers as _;
-use tenon_task::runner::images::{pull_refusal, root_refusal, write_spec};
+use tenon_task::runner::images::{root_refusal, write_spec};
 use tenon_task::running_attempt::Attempt;
 
 use super::{DockerContainer, DockerContainers, MEMORY_VOLUMES, PAUSE_CONTAINER, PIN_CONTAINER};
-use crate::codes;
 use crate::create::{self, Network};
 use crate::error::DockerFailure as _;
-use crate::images::{Image, PullError};
+use crate::images::Image;
 use crate::remote::{self, Helper, RelayConnection};
 use crate::{helper, ignored_limits, labels};
 
@@ -27,7 +27,7 @@ impl DockerContainer {
         DockerContainer {
             id,
             name: plan.container.clone(),
-            image_id: image.image_id.clone(),
+            image: image.identity(),
             has_memory_limit: plan.resources.memory.is_some(),
             may_be_running: AtomicBool::new(false),
             oom_killed: AtomicBool::new(false),
@@ -45,55 +45,13 @@ pub(super) fn write_specs(plan: &PodPlan, images: &[Image]) -> Result<(), Failur
 }
 
 impl DockerContainers<'_> {
-    /// Returns the image of each container in the plan, and pulls missing images. Each image is
-    /// only requested once.
+    /// Returns the image of each container in the plan, and pulls missing images.
     pub(super) async fn resolve_images(&self, plan: &PodPlan) -> Result<Vec<Image>, Failure> {
-        let mut names: Vec<(&str, pod::PullPolicy)> =
-            plan.containers().map(|plan| (plan.image.as_str(), plan.pull_policy)).collect();
-        names.sort_unstable();
-        names.dedup();
-        if plan.remembering.is_some() {
-            names.iter().for_each(|(name, _)| self.backend.images.refresh(name));
-        }
-        let found = join_all(names.iter().map(|(name, policy)| {
-            let images = &self.backend.images;
-            images.ensure(name, *policy, &plan.pull_configs, self.attempt.sink)
-        }))
-        .await;
-        let mut by_name: HashMap<_, _> = names.into_iter().zip(found).collect();
-        let mut images = Vec::new();
-        for plan in plan.containers() {
-            let key = (plan.image.as_str(), plan.pull_policy);
-            match by_name.get(&key) {
-                Some(Ok(image)) => images.push(image.clone()),
-                _ => {
-                    let error = by_name.remove(&key).and_then(Result::err);
-                    return Err(self.pull_failure(plan, error));
-                }
-            }
-        }
-        if plan.remembering.is_some() {
-            // Use the image ID, because the name could refer to another image when the containers
-            // are created.
-            for image in images.iter_mut().filter(|image| !image.id.is_empty()) {
-                image.reference.clone_from(&image.id);
-            }
-        }
+        let images = resolve_images(&self.backend.images, &self.attempt, plan).await?;
         for (plan, image) in plan.containers().zip(&images) {
             self.check_user(plan, image)?;
         }
         Ok(images)
-    }
-
-    fn pull_failure(&self, plan: &ContainerPlan, error: Option<PullError>) -> Failure {
-        match error {
-            Some(PullError::Failed(failure)) => failure,
-            Some(PullError::Refused(message)) => pull_refusal(&self.attempt, plan, &message),
-            None => Failure::Infra {
-                reason: codes::INFRA_DOCKER_ERROR,
-                message: format!("the image {:?} was not resolved", plan.image),
-            },
-        }
     }
 
     fn check_user(&self, plan: &ContainerPlan, image: &Image) -> Result<(), Failure> {
@@ -263,16 +221,10 @@ impl DockerContainers<'_> {
     }
 
     async fn create_one(&self, name: &str, body: ContainerCreateBody) -> Result<String, Failure> {
-        let image = body.image.clone().unwrap_or_default();
         let options = CreateContainerOptionsBuilder::default().name(name).build();
-        let docker = &self.backend.docker;
-        match docker.create_container(Some(options), body).await {
+        match self.backend.docker.create_container(Some(options), body).await {
             Ok(created) => Ok(created.id),
-            Err(error) => {
-                // The cached information about the image may be outdated.
-                self.backend.images.forget(&image);
-                Err(self.container_failure(&format!("cannot create {name}"), &error))
-            }
+            Err(error) => Err(self.container_failure(&format!("cannot create {name}"), &error)),
         }
     }
 

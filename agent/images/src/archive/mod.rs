@@ -8,9 +8,16 @@ use std::path::Path;
 use crate::blocking::run_blocking;
 use crate::name::ImageName;
 use crate::progress::ProgressTracker;
-use crate::store::LayerSource;
+use crate::store::{LayerSource, ScratchDirectory};
 use crate::{Error, ErrorKind, Image, ImageStore, Phase, Progress, Result};
 use contents::Contents;
+
+/// An archive that contains all files of its images.
+pub(crate) struct Archive {
+    images: Vec<formats::ArchivedImage>,
+    /// The directory for the uncompressed copy of the archive.
+    scratch: ScratchDirectory,
+}
 
 impl ImageStore {
     /// Loads all images from an archive or an OCI layout directory into the store. The archive can
@@ -26,28 +33,41 @@ impl ImageStore {
     ) -> Result<Vec<Image>> {
         let names = name.map(ImageName::parse).transpose()?.map(|name| vec![name]);
         let tracker = ProgressTracker::default();
-        let images = tracker.report(progress, self.load_archive(path, names, &tracker)).await;
+        let load = async {
+            let archive = self.open_archive(path, &tracker).await?;
+            self.load_archive(archive, names, &tracker).await
+        };
+        let images = tracker.report(progress, load).await;
         let source = if path == Path::new("-") { Path::new("stdin") } else { path };
         images
             .map_err(|error| error.context(format!("cannot load images from {}", source.display())))
     }
 
-    /// Adds the images in an archive. If `names` is set, it replaces the names in the archive.
-    pub(crate) async fn load_archive(
+    /// Reads the list of images in an archive.
+    pub(crate) async fn open_archive(
         &self,
         path: &Path,
-        names: Option<Vec<ImageName>>,
         tracker: &ProgressTracker,
-    ) -> Result<Vec<Image>> {
+    ) -> Result<Archive> {
         let (store, path) = (self.clone(), path.to_owned());
         let copied = tracker.start(Phase::Exporting, 0);
-        let (scratch, mut archived) = run_blocking(move |cancellation| {
+        run_blocking(move |cancellation| {
             let (scratch, options) = (store.create_scratch_directory()?, store.options());
             let spool = scratch.path.join("archive.tar");
             let contents = Contents::open(&path, &spool, options.limits, copied, cancellation)?;
-            Ok((scratch, formats::find_images(&contents, &options.platform)?))
+            Ok(Archive { images: formats::find_images(&contents, &options.platform)?, scratch })
         })
-        .await?;
+        .await
+    }
+
+    /// Adds the images in an archive. If `names` is set, it replaces the names in the archive.
+    pub(crate) async fn load_archive(
+        &self,
+        archive: Archive,
+        names: Option<Vec<ImageName>>,
+        tracker: &ProgressTracker,
+    ) -> Result<Vec<Image>> {
+        let Archive { images: mut archived, scratch } = archive;
         if let Some(names) = names {
             let [image] = &mut archived[..] else {
                 let message = format!(
@@ -69,7 +89,7 @@ impl ImageStore {
         let mut images = Vec::new();
         for (image, names) in installed {
             for name in &names {
-                self.pull_records().record_public(&name.full(), &image.id)?;
+                self.pull_records().record_public(&image.id)?;
                 images.push(self.assign_name(image.clone(), name, None).await?);
             }
             images.extend(names.is_empty().then_some(image));

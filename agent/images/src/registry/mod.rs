@@ -44,6 +44,8 @@ struct Pull<'a> {
     name: &'a ImageName,
     pull_configs: &'a [Vec<u8>],
     tracker: &'a ProgressTracker,
+    /// Maximum number of retries of a request.
+    max_retries: u32,
 }
 
 impl ImageStore {
@@ -54,10 +56,17 @@ impl ImageStore {
         pull_configs: &[Vec<u8>],
         tracker: &ProgressTracker,
     ) -> Result<Image> {
-        let pull = Pull { store: self, name, pull_configs, tracker };
-        let image = pull.try_all_servers().await?;
-        self.enforce_size_limit().await;
-        Ok(image)
+        Pull { store: self, name, pull_configs, tracker, max_retries: MAX_RETRIES }.run().await
+    }
+
+    /// Like [`ImageStore::pull`], but gives a server up after its first error.
+    pub(crate) async fn pull_without_retries(
+        &self,
+        name: &ImageName,
+        pull_configs: &[Vec<u8>],
+        tracker: &ProgressTracker,
+    ) -> Result<Image> {
+        Pull { store: self, name, pull_configs, tracker, max_retries: 0 }.run().await
     }
 }
 
@@ -83,10 +92,17 @@ fn parse_api(address: &str) -> Result<Url> {
 }
 
 impl Pull<'_> {
+    async fn run(&self) -> Result<Image> {
+        let image = self.try_all_servers().await?;
+        self.store.enforce_size_limit().await;
+        Ok(image)
+    }
+
     async fn try_all_servers(&self) -> Result<Image> {
         let mut mirror_errors = String::new();
         for mirror in self.mirrors()? {
-            match self.try_all_credentials(&mirror, MAX_MIRROR_RETRIES).await {
+            match self.try_all_credentials(&mirror, self.max_retries.min(MAX_MIRROR_RETRIES)).await
+            {
                 Err(error) if !matches!(error.kind, ErrorKind::DiskFull | ErrorKind::Store) => {
                     let server = &mirror.name.0.registry;
                     mirror_errors += &format!("; the mirror {server} also failed: {error}");
@@ -95,7 +111,7 @@ impl Pull<'_> {
             }
         }
         let result = match self.store.options().registries.location(&self.name.0) {
-            Some(image) => self.try_all_credentials(&Source::new(image)?, MAX_RETRIES).await,
+            Some(image) => self.try_all_credentials(&Source::new(image)?, self.max_retries).await,
             None => Err(Error::new(ErrorKind::Denied, "registries.conf blocks this registry")
                 .with_help("use an image from another registry, or ask the machine's owner")),
         };

@@ -37,7 +37,7 @@ pub(crate) enum LayerSource<'a> {
 /// Each name is a prefix of the OCI chain ID, so it also depends on all lower layers. This is
 /// needed because lower layers affect the unpacked files through hard links and implicit parent
 /// directories.
-fn layer_names(diff_ids: &[Digest]) -> Vec<String> {
+pub(crate) fn layer_names(diff_ids: &[Digest]) -> Vec<String> {
     let mut chain_id: Option<Digest> = None;
     let name_layer = |diff_id: &Digest| {
         let next = match &chain_id {

@@ -23,13 +23,16 @@ use crate::{
 use files::{NameRecord, StoreFiles, read_record};
 
 pub use collect::{ImageSummary, PruneFilter, PruneResult};
-pub(crate) use install::LayerSource;
+pub(crate) use install::{LayerSource, layer_names};
 
 /// Determines when an image is pulled from its registry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PullPolicy {
     /// Asks the registry for the current image, even if the store has an image with this name.
     Always,
+    /// Like `IfNotPresent`, but asks the registry for the current image if the stored one was
+    /// pulled. If this fails, the stored image is used with a warning.
+    Refresh,
     /// Pulls the image only if it is not on this machine.
     IfNotPresent,
     /// Never pulls the image.
@@ -80,31 +83,47 @@ impl ImageStore {
         let is_id = Digest::parse(reference).is_some();
         let stored = self.find(reference)?;
         let may_import = policy != PullPolicy::Always && stored.is_none();
+        let tracker = ProgressTracker::default();
         if let Some(image) = stored {
             let records = self.pull_records();
             let names = std::slice::from_ref(&image.name);
             if policy != PullPolicy::Always || is_id {
                 if records.allows(reference, &image.id, names, pull_configs)? {
-                    return Ok(image);
+                    let is_pulled_tag = image.digest != image.id && !reference.contains('@');
+                    if policy != PullPolicy::Refresh || !is_pulled_tag {
+                        return Ok(image);
+                    }
+                    let name = ImageName::parse(reference)?;
+                    let refresh = self.refresh(image, &name, pull_configs, &tracker);
+                    return Ok(tracker.report(progress, refresh).await);
                 }
             } else if !pull_configs.is_empty()
                 && records.allows(reference, &image.id, names, &[])?
             {
-                records.record_public(reference, &image.id)?;
+                records.record_public(&image.id)?;
             }
         }
         let name = ImageName::parse(reference)?;
-        let tracker = ProgressTracker::default();
         let get_image = async {
-            if may_import
-                && let Some(image) = self.import_from_any_engine(reference, &tracker).await?
-            {
-                return Ok(Some(image));
+            let mut copy_error = None;
+            if may_import {
+                match self.import_from_any_engine(reference, &tracker).await {
+                    Ok(Some(image)) => return Ok(Some(image)),
+                    Ok(None) => {}
+                    Err(error) => copy_error = Some(error),
+                }
             }
-            match policy {
-                PullPolicy::Never => Ok(None),
-                _ if is_id => Err(not_in_store(reference)),
-                _ => self.pull(&name, pull_configs, &tracker).await.map(Some),
+            match (policy, copy_error) {
+                (PullPolicy::Never, Some(error)) => Err(error),
+                (PullPolicy::Never, None) => Ok(None),
+                (_, Some(error)) if is_id || error.kind == ErrorKind::DiskFull => Err(error),
+                (_, None) if is_id => Err(not_in_store(reference)),
+                (_, None) => self.pull(&name, pull_configs, &tracker).await.map(Some),
+                (_, Some(error)) => {
+                    tracker.reset();
+                    let pulled = self.pull(&name, pull_configs, &tracker).await;
+                    add_copy_error(pulled, reference, error).map(Some)
+                }
             }
         };
         let image = tracker.report(progress, get_image).await;
@@ -236,6 +255,21 @@ fn with_name(mut image: Image, name: &ImageName, manifest: Option<&Digest>) -> I
         image.digest = short_name(&name.with_digest(manifest)).to_owned();
     }
     image
+}
+
+/// Adds the error of a copy from a container engine to the result of the pull that has replaced it.
+fn add_copy_error(pulled: Result<Image>, reference: &str, copy_error: Error) -> Result<Image> {
+    match pulled {
+        Ok(image) => {
+            let warning = format!("{reference} was pulled from its registry: {copy_error}");
+            Ok(Image { warning: Some(warning), ..image })
+        }
+        // The image may exist only on this machine, so the copy determines the kind of the error.
+        Err(error) => {
+            let message = format!("{copy_error}; the pull from the registry also failed: {error}");
+            Err(Error { message, ..copy_error })
+        }
+    }
 }
 
 fn not_in_store(reference: &str) -> Error {

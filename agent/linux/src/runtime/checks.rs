@@ -198,7 +198,7 @@ pub(super) fn user_limitation(ownership: &Ownership) -> Option<Limitation> {
         return None;
     }
     let remedy = match open_subordinate_ids() {
-        Err(error) if user() != 0 => super::images::describe_error(&error),
+        Err(error) if user() != 0 => tenon_task::image_failure::describe_store_error(&error),
         _ => "run Tenon in a user namespace that has at least 65536 IDs".to_owned(),
     };
     let problem = "steps have only one user ID, so `su`, `chown` and `apt` can fail".to_owned();

@@ -1,25 +1,23 @@
 //! Finds the images of an attempt's containers in the image store, and pulls missing ones.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 use std::sync::OnceLock;
 
-use futures_util::future::join_all;
-use tenon_images::{ErrorKind, Image, ImageConfig, Progress};
+use tenon_images::{Image, ImageConfig, ImageStore, Progress};
 use tenon_task::backend::{BackendOptions, Sink};
 use tenon_task::clock::now_ms;
 use tenon_task::failure::Failure;
 use tenon_task::image_check::ImageUnavailable;
+use tenon_task::image_failure::{ImageError, PullCause};
+use tenon_task::image_resolution::{ImageIdentity, ImageRequest, ImageSource, resolve_images};
 use tenon_task::native::programs::NativeImageFiles;
 use tenon_task::pod::users::ImageUsers;
-use tenon_task::pod::{ContainerPlan, PodPlan, PullPolicy};
-use tenon_task::runner::images::pull_refusal;
+use tenon_task::pod::{PodPlan, PullPolicy};
 use tenon_task::running_attempt::Attempt;
 use tenon_tekton::pod::NATIVE_IMAGE;
 
 use super::Runtime;
-use crate::codes;
 
 /// The maximum number of local images whose names the agent reports to the coordinators.
 const MAX_REPORTED_IMAGES: usize = 100;
@@ -61,6 +59,13 @@ impl ContainerImage {
         })
     }
 
+    /// Returns the identifiers of the image. The ID of a native step's image is also its fingerprint.
+    pub fn identity(&self) -> ImageIdentity {
+        let id = self.image_id.clone();
+        let fingerprint = self.unpacked.as_ref().map_or_else(|| id.clone(), Image::fingerprint);
+        ImageIdentity { id, fingerprint }
+    }
+
     /// Returns the image of native steps, which consists of a few programs of this machine.
     async fn native() -> io::Result<ContainerImage> {
         static FILES: OnceLock<NativeImageFiles> = OnceLock::new();
@@ -87,109 +92,78 @@ impl Runtime {
         names.map(shorten).take(MAX_REPORTED_IMAGES).collect()
     }
 
-    /// Returns the image of each container in the plan. Each image is only requested once.
+    /// Returns the image of each container in the plan, and pulls missing images.
     pub(crate) async fn resolve_images(
         &self,
         attempt: &Attempt<'_>,
         plan: &PodPlan,
     ) -> Result<Vec<ContainerImage>, Failure> {
-        let same_image = |a: &ContainerPlan| (a.image.clone(), a.pull_policy);
-        let mut first_users = BTreeMap::new();
-        for container in plan.containers() {
-            first_users.entry(same_image(container)).or_insert(container);
-        }
-        let pulls = join_all(first_users.values().map(|it| self.resolve_image(attempt, plan, it)));
-        let found = tokio::select! {
-            found = pulls => found.into_iter().collect::<Result<Vec<_>, _>>()?,
-            () = attempt.cancel.stop.cancelled() => return Err(Failure::Stopped),
-        };
-        let by_name: BTreeMap<_, _> = first_users.into_keys().zip(found).collect();
-        Ok(plan.containers().map(|container| by_name[&same_image(container)].clone()).collect())
+        let source = StoreImages { store: &self.store, options: attempt.options };
+        resolve_images(&source, attempt, plan).await
     }
 
-    /// Pulls an image that no attempt needs yet, unless the store has it. A failure of the store
-    /// itself is no error here, because the first attempt reports it.
+    /// Pulls an image that no attempt needs yet, unless the store has it.
     pub(crate) async fn fetch_image(
         &self,
         options: &BackendOptions,
-        image: &str,
+        name: &str,
         pull_configs: &[Vec<u8>],
         sink: &dyn Sink,
     ) -> Result<(), ImageUnavailable> {
-        let policy = tenon_images::PullPolicy::IfNotPresent;
-        match self.ensure_image(options, image, policy, pull_configs, sink).await {
-            Err(error) if find_infra_code(&error).is_none() => Err(ImageUnavailable(error.message)),
-            _ => Ok(()),
-        }
+        let request = ImageRequest { name, policy: PullPolicy::IfNotPresent, pull_configs, sink };
+        let result = StoreImages { store: &self.store, options }.ensure(request).await;
+        result.map(drop).or_else(ImageError::into_availability)
     }
+}
 
+/// The images of the store, under the names that tasks use.
+struct StoreImages<'a> {
+    store: &'a ImageStore,
+    options: &'a BackendOptions,
+}
+
+impl StoreImages<'_> {
     /// Returns an image from the store, and reports the progress if it must be pulled.
-    async fn ensure_image(
-        &self,
-        options: &BackendOptions,
-        image: &str,
-        policy: tenon_images::PullPolicy,
-        pull_configs: &[Vec<u8>],
-        sink: &dyn Sink,
-    ) -> tenon_images::Result<Image> {
-        let reference = options.image_map.replace(image);
-        let reference = reference.as_deref().unwrap_or(image);
-        let on_machine = options.policy.image_on_machine(reference);
+    async fn ensure(&self, request: ImageRequest<'_>) -> Result<Image, ImageError> {
+        let ImageRequest { name, policy, pull_configs, sink } = request;
+        let policy = match policy {
+            PullPolicy::Always => tenon_images::PullPolicy::Always,
+            PullPolicy::Refresh => tenon_images::PullPolicy::Refresh,
+            PullPolicy::IfNotPresent => tenon_images::PullPolicy::IfNotPresent,
+            PullPolicy::Never => tenon_images::PullPolicy::Never,
+        };
+        let reference = self.options.image_map.replace(name);
+        let reference = reference.as_deref().unwrap_or(name);
+        let on_machine = self.options.policy.image_on_machine(reference);
         let reference = on_machine.as_deref().unwrap_or(reference);
         let mut pull = PullReport { reference, sink, since_ms: OnceLock::new(), failed: true };
         let progress = |progress| pull.report(progress);
         let result = self.store.ensure(reference, policy, pull_configs, &progress).await;
         pull.failed = result.is_err();
-        result
-    }
-
-    async fn resolve_image(
-        &self,
-        attempt: &Attempt<'_>,
-        pod: &PodPlan,
-        plan: &ContainerPlan,
-    ) -> Result<ContainerImage, Failure> {
-        if plan.image == NATIVE_IMAGE {
-            return Ok(ContainerImage::native().await?);
-        }
-        let policy = match plan.pull_policy {
-            PullPolicy::Always => tenon_images::PullPolicy::Always,
-            PullPolicy::IfNotPresent => tenon_images::PullPolicy::IfNotPresent,
-            PullPolicy::Never => tenon_images::PullPolicy::Never,
-        };
-        let Attempt { options, sink, .. } = attempt;
-        let result =
-            self.ensure_image(options, &plan.image, policy, &pod.pull_configs, *sink).await;
-        if let Ok(Image { warning: Some(warning), .. }) = &result {
-            attempt.sink.note(&format!("warning: {warning}")).await;
-        }
-        match result {
-            Ok(image) => ContainerImage::new(&plan.image, image).map_err(|error| {
-                pull_refusal(attempt, plan, &format!("cannot read the users of the image: {error}"))
-            }),
-            Err(error) => Err(match find_infra_code(&error) {
-                Some(reason) => Failure::Infra { reason, message: describe_error(&error) },
-                None => pull_refusal(attempt, plan, &describe_error(&error)),
-            }),
-        }
+        result.map_err(|error| ImageError::from_store(reference, &error))
     }
 }
 
-/// Returns the code for an error that this machine has caused, or `None` if the cause is the image
-/// or its registry.
-fn find_infra_code(error: &tenon_images::Error) -> Option<&'static str> {
-    match error.kind {
-        ErrorKind::DiskFull => Some(codes::INFRA_DISK_FULL),
-        ErrorKind::Store | ErrorKind::UserNamespace => Some(codes::INFRA_IMAGE_STORE),
-        _ => None,
-    }
-}
+impl ImageSource for StoreImages<'_> {
+    type Image = ContainerImage;
 
-/// Returns the message of an error from the image store, followed by its suggestion.
-pub fn describe_error(error: &tenon_images::Error) -> String {
-    match &error.help {
-        Some(help) => format!("{}; {help}", error.message),
-        None => error.message.clone(),
+    async fn resolve(&self, request: ImageRequest<'_>) -> Result<ContainerImage, ImageError> {
+        if request.name == NATIVE_IMAGE {
+            let image = ContainerImage::native().await;
+            return image.map_err(|error| ImageError::Backend(error.into()));
+        }
+        let image = self.ensure(request).await?;
+        if let Some(warning) = &image.warning {
+            request.sink.note(&format!("warning: {warning}")).await;
+        }
+        ContainerImage::new(request.name, image).map_err(|error| {
+            let is_broken = error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error());
+            let cause = if is_broken { PullCause::Store } else { PullCause::Image };
+            ImageError::Pull {
+                cause,
+                message: format!("cannot read the users of the image: {error}"),
+            }
+        })
     }
 }
 

@@ -78,7 +78,7 @@ impl Runtime {
             .and_then(|settings| ImageStore::open(&directory, ownership.clone(), settings))
             .map_err(|error| BackendError {
                 code: error.code(),
-                message: images::describe_error(&error),
+                message: tenon_task::image_failure::describe_store_error(&error),
             })?;
         let control_groups = Hierarchies::detect();
         if let Some(limits) = control_groups.limitation().filter(|_| options.owner.is_agent()) {

@@ -32,6 +32,8 @@ pub struct ImagePlan {
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct ContainerInfo {
     pub image_id: String,
+    #[serde(default)]
+    pub image_fingerprint: String,
     control_groups: Vec<String>,
     oom_file: PathBuf,
 }
@@ -61,10 +63,9 @@ pub struct ImageLocks {
 }
 
 impl ImageLocks {
-    /// Returns the ID of each container's image. It is empty for a native step.
-    pub fn ids(&self) -> Vec<String> {
-        let unpacked = self.images.iter().map(|image| image.unpacked.as_ref());
-        unpacked.map(|image| image.map_or_else(String::new, |image| image.id.clone())).collect()
+    /// Returns the fingerprint of each container's image.
+    pub fn fingerprints(&self) -> Vec<String> {
+        self.images.iter().map(|image| image.identity().fingerprint).collect()
     }
 }
 
@@ -78,7 +79,7 @@ impl Runtime {
         plan: &PodPlan,
     ) -> Result<PreparedTask, Failure> {
         let images = self.resolve_images(attempt, plan).await?;
-        if has_cached_result(plan, images.iter().map(|image| &image.image_id)) {
+        if has_cached_result(plan, images.iter().map(ContainerImage::identity)) {
             return Err(Failure::Known);
         }
         for (container, image) in plan.containers().zip(&images) {
@@ -158,6 +159,7 @@ impl Runtime {
             }
             containers.extend(request.image.as_ref().map(|settings| ContainerInfo {
                 image_id: image.image_id.clone(),
+                image_fingerprint: image.identity().fingerprint,
                 control_groups: settings.control_groups.iter().map(|it| it.path.clone()).collect(),
                 oom_file: PathBuf::from(&settings.oom_file),
             }));

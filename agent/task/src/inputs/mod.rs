@@ -47,6 +47,7 @@ use crate::clock::now_ms;
 use crate::containers::Containers;
 use crate::directories::remove_tree_async;
 use crate::failure::Failure;
+use crate::image_resolution::ImageIdentity;
 use crate::pod::{ContainerPlan, PodDir, PodPlan, VisibleFiles};
 use crate::running_attempt::Attempt;
 use crate::transfers::{Patience, Purpose};
@@ -118,8 +119,8 @@ pub async fn before_steps<C: Containers>(
     plan: &mut PodPlan,
 ) -> Result<(), Failure> {
     let (attempt, Some(request)) = (containers.attempt(), &task.inputs) else { return Ok(()) };
-    // The backend must identify the images exactly, but must not skip the task by itself.
-    plan.remembering = Some(Default::default());
+    // The backend must not skip the task by itself.
+    plan.remembering = None;
     let prepared = if !containers.has_images() {
         Err(io::Error::other("the host backend does not support it").into())
     } else if containers.visible_files() == VisibleFiles::Copies {
@@ -283,10 +284,13 @@ async fn use_cached_result<C: Containers>(
 
 /// Returns the name of an image that differs from the one that has produced a result. `ids` contains
 /// the image ID of each container.
-fn find_changed_image(plan: &PodPlan, ids: &[String], candidate: &CachedInputs) -> Option<String> {
+fn find_changed_image(
+    plan: &PodPlan,
+    ids: &[ImageIdentity],
+    candidate: &CachedInputs,
+) -> Option<String> {
     let (_, container) = plan.containers().enumerate().find(|(index, container)| {
-        let id = ids.get(*index).filter(|id| !id.is_empty());
-        id.is_none() || id != candidate.images.get(&container.image)
+        !ids.get(*index).is_some_and(|id| id.matches(candidate.images.get(&container.image)))
     })?;
     Some(container.image.clone())
 }

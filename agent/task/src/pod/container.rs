@@ -156,7 +156,7 @@ pub fn step_plan(
         name: step.name.clone(),
         kind: ContainerKind::Step { index },
         image: step.image.clone(),
-        pull_policy: pull_policy(&step.image_pull_policy),
+        pull_policy: pull_policy(&step.image_pull_policy, &step.image),
         entry,
         env,
         binds: mounts.binds,
@@ -208,7 +208,7 @@ pub fn sidecar_plan(
         name: sidecar.name.clone(),
         kind: ContainerKind::Sidecar { index },
         image: sidecar.image.clone(),
-        pull_policy: pull_policy(&sidecar.image_pull_policy),
+        pull_policy: pull_policy(&sidecar.image_pull_policy, &sidecar.image),
         entry,
         binds: mounts.binds,
         tmpfs: Vec::new(),
@@ -252,12 +252,12 @@ fn has_native_steps(pod: &Pod) -> bool {
     pod.steps.iter().any(|step| step.image == NATIVE_IMAGE)
 }
 
-fn pull_policy(text: &str) -> PullPolicy {
-    // In Kubernetes, the default for `:latest` is `Always`. This would reject images that were only
-    // built on this machine. Therefore an existing image is used by default.
+fn pull_policy(text: &str, image: &str) -> PullPolicy {
     match text {
         "Always" => PullPolicy::Always,
         "Never" => PullPolicy::Never,
+        // Kubernetes uses `Always`, which would reject images that were built on this machine.
+        "" if crate::image_map::full_name(image).ends_with(":latest") => PullPolicy::Refresh,
         _ => PullPolicy::IfNotPresent,
     }
 }

@@ -214,11 +214,14 @@ pub enum ContainerKind {
 }
 
 /// The `imagePullPolicy` of a container, which determines when its image is pulled from the
-/// registry.
+/// registry. The variants are ordered from the most to the fewest pulls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum PullPolicy {
     /// Asks the registry for the current image each time, even if the machine has the image.
     Always,
+    /// The default for the tag `latest`. Like `IfNotPresent`, but asks the registry for the current
+    /// image if the agent has pulled its copy. If this fails, the copy is used with a warning.
+    Refresh,
     /// Pulls the image only if the machine does not have it.
     IfNotPresent,
     /// Never pulls the image. The container fails if the machine does not have it.

@@ -12,6 +12,8 @@ pub const NEVER_STARTED: &str = "Stopped before it began";
 pub struct ContainerDetails {
     /// The name of the image with its digest, such as `name@sha256:...`, or the ID of the image.
     pub image_id: String,
+    /// See [`crate::image_resolution::ImageIdentity::fingerprint`].
+    pub image_fingerprint: String,
     /// The container ID with the name of the runtime, such as `docker://...`.
     pub container_id: String,
     /// Whether the kernel killed the container because it exceeded its memory limit.
@@ -69,6 +71,7 @@ pub fn step_ended(step: &str, ended: Ended, details: ContainerDetails) -> report
         step_results: ended.step_results.into_iter().collect(),
         message: ended.message,
         image_id: details.image_id,
+        image_fingerprint: details.image_fingerprint,
         container_id: details.container_id,
         usage: usage_to_wire(ended.usage),
         step_artifacts: ended.step_artifacts,
@@ -90,6 +93,7 @@ pub fn sidecar_ended(
         stopped,
         oom_killed: details.oom_killed,
         image_id: details.image_id,
+        image_fingerprint: details.image_fingerprint,
         container_id: details.container_id,
         usage: usage_to_wire(ended.usage),
     })

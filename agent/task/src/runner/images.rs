@@ -4,6 +4,7 @@ use tenon_entrypoint::signal;
 use tenon_tekton::pod::NATIVE_IMAGE;
 
 use crate::failure::Failure;
+use crate::image_resolution::ImageIdentity;
 use crate::pod::{ContainerPlan, PodPlan};
 use crate::running_attempt::Attempt;
 
@@ -35,17 +36,17 @@ pub fn write_spec(
     Ok(plan.write_spec(argv, true)?)
 }
 
-/// Returns whether the task has a cached result that was produced with the same images. `image_ids`
-/// holds the image ID of each container.
-pub fn has_cached_result<'a>(plan: &PodPlan, image_ids: impl Iterator<Item = &'a String>) -> bool {
+/// Returns whether the task has a cached result that was produced with the same images. `images`
+/// holds the image of each container.
+pub fn has_cached_result(plan: &PodPlan, images: impl Iterator<Item = ImageIdentity>) -> bool {
     let cached = plan.remembering.as_ref().filter(|cached| !cached.is_empty());
     cached.is_some_and(|cached| {
-        plan.containers().zip(image_ids).all(|(plan, id)| cached.get(&plan.image) == Some(id))
+        plan.containers().zip(images).all(|(plan, image)| image.matches(cached.get(&plan.image)))
     })
 }
 
 /// Returns Tekton's error for a container whose image cannot be pulled.
-pub fn pull_refusal(attempt: &Attempt<'_>, plan: &ContainerPlan, message: &str) -> Failure {
+pub(crate) fn pull_refusal(attempt: &Attempt<'_>, plan: &ContainerPlan, message: &str) -> Failure {
     Failure::Refused {
         reason: "TaskRunImagePullFailed".to_owned(),
         message: format!(

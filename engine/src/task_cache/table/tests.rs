@@ -19,6 +19,7 @@ fn result(namespace: &str, number: i64, bytes: u64) -> CachedResult {
         used: Time(number),
         hits: 0,
         placed: Time(number),
+        fingerprints: Default::default(),
         images: BTreeMap::new(),
         steps: Vec::new(),
         bytes: 1,

@@ -1,0 +1,157 @@
+//! Tasks whose image has a tag that moves, on Docker and in Tenon's own containers.
+
+use std::process::Command;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use serde_json::{Value, json};
+use tenon_tests::{CommandOutput, Tenon};
+
+use crate::resolvers::bundles::digest;
+use crate::resolvers::server::{Server, reply};
+
+const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
+/// The value of [`Registry::latest`] with which the registry is overloaded.
+const OUTAGE: usize = 0;
+
+/// A registry with two images that print `v1` and `v2`.
+struct Registry {
+    server: Server,
+    /// The version to which the tag `latest` points.
+    latest: Arc<AtomicUsize>,
+    /// The digests of the manifests.
+    digests: [String; 2],
+}
+
+impl Registry {
+    fn start(tenon: &Tenon) -> Registry {
+        let tar = Command::new("tar").args(["-chf", "-", "-C", "/bin", "busybox"]).output();
+        let layer = tar.unwrap().stdout;
+        let architecture = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" };
+        let configs = ["v1", "v2"].map(|version| {
+            // The variable makes the image differ from those of other tests.
+            let env = [format!("TEST={}", tenon.dir().display())];
+            let config = json!({"Cmd": ["/busybox", "echo", version], "Env": env});
+            let rootfs = json!({"type": "layers", "diff_ids": [digest(&layer)]});
+            json!({"os": "linux", "architecture": architecture, "config": config, "rootfs": rootfs})
+                .to_string()
+                .into_bytes()
+        });
+        let describe = |kind: &str, bytes: &[u8]| {
+            let kind = format!("application/vnd.oci.image.{kind}");
+            json!({"mediaType": kind, "digest": digest(bytes), "size": bytes.len()})
+        };
+        let manifests = configs.each_ref().map(|config| {
+            let config = describe("config.v1+json", config);
+            let layers = [describe("layer.v1.tar", &layer)];
+            json!({"schemaVersion": 2, "mediaType": MANIFEST, "config": config, "layers": layers})
+                .to_string()
+                .into_bytes()
+        });
+        let digests = manifests.each_ref().map(|manifest| digest(manifest));
+        let blobs = configs.into_iter().chain(manifests.clone()).chain([layer]);
+        let blobs: Vec<_> = blobs.map(|blob| (digest(&blob), blob)).collect();
+        let latest = Arc::new(AtomicUsize::new(1));
+        let version = latest.clone();
+        let server = Server::start(move |request| {
+            let name = request.path.rsplit('/').next().unwrap();
+            let body = match (version.load(Ordering::SeqCst), name) {
+                (OUTAGE, _) => return reply(503, "{}"),
+                (_, "") => return reply(200, "{}"),
+                (version, "latest") => &manifests[version - 1],
+                _ => match blobs.iter().find(|(digest, _)| digest == name) {
+                    Some((_, blob)) => blob,
+                    None => return reply(404, "{}"),
+                },
+            };
+            let response = reply(200, body.clone()).header("content-type", MANIFEST);
+            response.header("docker-content-digest", &digest(body))
+        });
+        Registry { server, latest, digests }
+    }
+
+    fn image(&self) -> String {
+        format!("{}/tool", self.server.address())
+    }
+
+    fn pinned(&self, version: usize) -> String {
+        format!("{}@{}", self.image(), self.digests[version - 1])
+    }
+
+    fn publish(&self, version: usize) {
+        self.latest.store(version, Ordering::SeqCst);
+    }
+}
+
+impl Drop for Registry {
+    fn drop(&mut self) {
+        // Docker does not have all of these names.
+        let names = [self.image(), self.pinned(1), self.pinned(2)];
+        let _ = Command::new("docker").arg("rmi").args(names).output();
+    }
+}
+
+fn run(tenon: &Tenon, task: &Value, args: &[&str]) -> CommandOutput {
+    let (metadata, spec) = (json!({"name": "t"}), json!({"taskSpec": task}));
+    let run = json!({"apiVersion": "tekton.dev/v1", "kind": "TaskRun", "metadata": metadata, "spec": spec});
+    tenon.run(&run.to_string(), &[args, &["-o", "json"]].concat()).expect(0)
+}
+
+fn run_image(tenon: &Tenon, image: &str, policy: &str) -> CommandOutput {
+    run(tenon, &json!({"steps": [{"name": "s", "image": image, "imagePullPolicy": policy}]}), &[])
+}
+
+fn find_event(output: &CommandOutput, kind: &str) -> Value {
+    output.events().into_iter().find(|event| event["kind"] == kind).unwrap()
+}
+
+/// Each run is a new process, as after a restart of an agent.
+fn check_that_latest_is_followed(tenon: &Tenon) -> Registry {
+    let registry = Registry::start(tenon);
+    let image = registry.image();
+    assert_eq!(run_image(tenon, &image, "").log(), ["v1"]);
+
+    registry.publish(2);
+    assert_eq!(run_image(tenon, &image, "IfNotPresent").log(), ["v1"]);
+    let refreshed = run_image(tenon, &image, "");
+    assert_eq!(refreshed.log(), ["v2"]);
+    assert_eq!(find_event(&refreshed, "step-end")["imageId"], registry.pinned(2));
+
+    registry.publish(OUTAGE);
+    let outdated = run_image(tenon, &image, "");
+    assert_eq!(outdated.log(), ["v2"]);
+    assert!(outdated.stdout.contains("may be outdated"), "{outdated:?}");
+    registry.publish(2);
+    registry
+}
+
+#[test]
+fn on_docker_a_pulled_latest_follows_its_registry_until_the_owner_moves_the_tag() {
+    let tenon = Tenon::docker();
+    let registry = check_that_latest_is_followed(&tenon);
+    let tag = Command::new("docker").args(["tag", &registry.pinned(1), &registry.image()]).status();
+    assert!(tag.unwrap().success());
+    assert_eq!(run_image(&tenon, &registry.image(), "").log(), ["v1"]);
+}
+
+#[test]
+fn in_own_containers_a_pulled_latest_follows_its_registry() {
+    check_that_latest_is_followed(&Tenon::containers());
+}
+
+#[test]
+fn both_backends_share_the_cached_result_of_an_image_until_it_changes() {
+    let tenon = Tenon::docker();
+    let registry = Registry::start(&tenon);
+    let metadata = json!({"annotations": {"tenon.dev/cache": "true"}});
+    let task = json!({"metadata": metadata, "steps": [{"name": "s", "image": registry.image()}]});
+    let cache_status = |backend: &str| {
+        let output = run(&tenon, &task, &["--backend", backend]);
+        find_event(&output, "task-end")["cache"]["status"].clone()
+    };
+    assert_eq!(cache_status("docker"), "stored");
+    // This backend copies the image from Docker, and so does not know its digest.
+    assert_eq!(cache_status("containers"), "hit");
+    registry.publish(2);
+    assert_eq!(cache_status("docker"), "stored");
+}
