@@ -177,13 +177,14 @@ fn what_the_summary_says_of_a_run_is_not_said_again() {
 }
 
 #[test]
-fn an_image_that_does_not_exist() {
+fn an_unreachable_registry_is_no_failure_of_the_task() {
     let tenon = Tenon::docker();
     let yaml = step("echo").replace("busybox", "127.0.0.1:9/no/such:image");
-    let said = tenon.run(&yaml, &["-o", "json"]).expect(5);
+    let said = tenon.run(&yaml, &["-o", "json"]).expect(3);
+    assert!(said.events().iter().all(|event| event["kind"] != "task-lost"), "{said:?}");
     let end = said.events().pop().unwrap();
     assert_eq!(end["kind"], "run-end");
-    assert_eq!(end["reason"], "TaskRunImagePullFailed");
+    assert_eq!(end["reason"], "infra/image-pull");
     assert!(end["message"].as_str().unwrap().contains("no/such:image"), "{end}");
 }
 

@@ -37,6 +37,9 @@ impl TaskRunOutcome {
     }
 }
 
+/// The code with which an agent reports that it cannot reach the registry of an image.
+const IMAGE_PULL_FAILURE: &str = "infra/image-pull";
+
 impl TaskRunState {
     /// Takes the attempt from the queue of the run: starts its timeout and creates its Pod
     /// specification. If Tekton would reject the Pod, the attempt ends immediately.
@@ -247,7 +250,9 @@ impl TaskRunState {
         message: &str,
     ) -> AttemptChange {
         let cause = Cause::Machine { placement: self.attempt.placement };
-        if cause.consequence() != Consequence::Move {
+        // A local run has no other agent, and its only one has already retried the pull.
+        let is_final = reason == IMAGE_PULL_FAILURE && ctx.header.is_local();
+        if is_final || cause.consequence() != Consequence::Move {
             let verdict = cause.outcome(ctx, reason, message.to_owned());
             return self.conclude(ctx, time, verdict);
         }

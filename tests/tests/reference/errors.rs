@@ -133,10 +133,16 @@ fn source_code_takes_error_codes_from_the_tables() {
         assert!(has_literal_code(line, &entries), "{line}");
     }
     let lines = code_lines().into_iter().filter(|(_, line)| has_literal_code(line, &entries));
-    // The engine has to recognize this code of agents, but must not depend on their protocol.
-    let restore = entries.iter().find(|entry| entry.constant == "INFRA_WORKSPACE_RESTORE").unwrap();
-    let copy = format!("const RESTORE_FAILURE: &str = {:?};", restore.code);
-    let lines = lines.filter(|(_, line)| *line != copy);
+    // The engine has to recognize these codes of agents, but must not depend on their crates.
+    let copies = [
+        ("INFRA_WORKSPACE_RESTORE", "RESTORE_FAILURE"),
+        ("INFRA_IMAGE_PULL", "IMAGE_PULL_FAILURE"),
+    ]
+    .map(|(constant, copy)| {
+        let entry = entries.iter().find(|entry| entry.constant == constant).unwrap();
+        format!("const {copy}: &str = {:?};", entry.code)
+    });
+    let lines = lines.filter(|(_, line)| !copies.contains(line));
     let found: Vec<String> = lines.map(|(position, line)| format!("{position}: {line}")).collect();
     assert!(found.is_empty(), "use constants from `src/codes.rs` instead:\n{}", found.join("\n"));
 }

@@ -22,7 +22,7 @@ pub fn find_hints(objects: &[Object]) -> BTreeSet<String> {
 /// The messages are those of Tekton and the kubelet. A condition has no field for the image or the
 /// Secret.
 fn find_hint(reason: &str, message: &str) -> Option<String> {
-    if reason == IMAGE_PULL_FAILED {
+    if reason == IMAGE_PULL_FAILED || reason == tenon_task::codes::INFRA_IMAGE_PULL {
         let image = quoted_after(message, "failed to pull the image ").unwrap_or("IMAGE");
         return Some(format!(
             "to use another image or registry, write the line `{image} REPLACEMENT` to a file: --image-map FILE"
