@@ -91,14 +91,15 @@ impl Drop for Registry {
     }
 }
 
-fn run(tenon: &Tenon, task: &Value, args: &[&str]) -> CommandOutput {
-    let (metadata, spec) = (json!({"name": "t"}), json!({"taskSpec": task}));
+fn run(tenon: &Tenon, step: &Value, annotations: &Value, args: &[&str]) -> CommandOutput {
+    let metadata = json!({"name": "t", "annotations": annotations});
+    let spec = json!({"taskSpec": {"steps": [step]}});
     let run = json!({"apiVersion": "tekton.dev/v1", "kind": "TaskRun", "metadata": metadata, "spec": spec});
     tenon.run(&run.to_string(), &[args, &["-o", "json"]].concat()).expect(0)
 }
 
 fn run_image(tenon: &Tenon, image: &str, policy: &str) -> CommandOutput {
-    run(tenon, &json!({"steps": [{"name": "s", "image": image, "imagePullPolicy": policy}]}), &[])
+    run(tenon, &json!({"image": image, "imagePullPolicy": policy}), &json!({}), &[])
 }
 
 fn find_event(output: &CommandOutput, kind: &str) -> Value {
@@ -143,10 +144,9 @@ fn in_own_containers_a_pulled_latest_follows_its_registry() {
 fn both_backends_share_the_cached_result_of_an_image_until_it_changes() {
     let tenon = Tenon::docker();
     let registry = Registry::start(&tenon);
-    let metadata = json!({"annotations": {"tenon.dev/cache": "true"}});
-    let task = json!({"metadata": metadata, "steps": [{"name": "s", "image": registry.image()}]});
+    let (step, cached) = (json!({"image": registry.image()}), json!({"tenon.dev/cache": "true"}));
     let cache_status = |backend: &str| {
-        let output = run(&tenon, &task, &["--backend", backend]);
+        let output = run(&tenon, &step, &cached, &["--backend", backend]);
         find_event(&output, "task-end")["cache"]["status"].clone()
     };
     assert_eq!(cache_status("docker"), "stored");
