@@ -443,6 +443,10 @@ impl Drop for PullTimer<'_> {
 fn daemon_error(reference: &str, error: &Error) -> ImageError {
     match Failure::from_docker(&format!("image \"{reference}\""), error) {
         Failure::Refused { message, .. } => ImageError::refused(message),
+        // Podman responds to an invalid name with the status 500.
+        Failure::Infra { message, .. } if message.contains("normalizing name") => {
+            ImageError::refused(message)
+        }
         failure => ImageError::Backend(failure),
     }
 }
