@@ -235,6 +235,10 @@ pub(crate) fn write(place: &TaskDirectories, config: &FileWrite) -> Result<Strin
             None => Ok(()),
         }
     });
+    if written.is_err() && !overwrite.0 {
+        // After a full disk, the task starts again, and must not find its own incomplete file.
+        let _ = fs::unlinkat(&parent, &name, AtFlags::empty());
+    }
     written.map_err(|error| Error::file(path, error))?;
     Ok(format!("wrote {path} ({} bytes)", contents.len()))
 }
