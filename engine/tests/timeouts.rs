@@ -38,6 +38,30 @@ fn a_timeout_without_an_agent_does_not_reject_the_run() {
 }
 
 #[test]
+fn a_timeout_while_the_cluster_cannot_start_the_task_names_the_cause() {
+    for (reason, status) in
+        [("infra/no-store", Status::InfraFailed), ("infra/no-room", Status::Failed)]
+    {
+        let mut run = pipeline_run(json!({
+            "pipelineSpec": {"tasks": [task("t", &[], json!({"timeout": "1s"}))]},
+        }));
+        run.context.get_or_insert_default().generation = Some(17);
+        let mut sim = Sim::new(run);
+        let Some(tenon_engine::Work::Place { attempt, .. }) = sim.engine.pending_work().pop()
+        else {
+            panic!("nothing to place");
+        };
+        let (reason, message) = (reason.to_owned(), "the cause".to_owned());
+        sim.apply(tenon_engine::Command::Defer { time: sim.now, attempt, reason, message });
+        sim.pass_to_deadline();
+        assert_eq!(sim.engine.outcome(sim.run).expect("the end").status, status);
+        let (_, reason, message) = sim.task_condition("pr-t");
+        assert_eq!(reason, "TaskRunTimeout");
+        assert_eq!(message.ends_with("the cause"), status == Status::InfraFailed, "{message}");
+    }
+}
+
+#[test]
 fn the_pipeline_timeout_cancels_and_skips_finally() {
     let mut sim = Sim::new(pipeline_run(json!({
         "timeouts": {"pipeline": "3s"},

@@ -686,6 +686,26 @@ fn an_outage_of_the_store_is_no_failure_from_generation_17_on() {
 }
 
 #[test]
+fn a_checkout_without_its_git_server_is_no_failure() {
+    let native = tenon_tekton::pod::NATIVE_IMAGE;
+    for (image, exit_code, status) in [
+        (native, 75, Status::InfraFailed),
+        (native, 1, Status::Failed),
+        ("alpine", 75, Status::Failed),
+    ] {
+        let mut clone = annotated("clone", json!({}));
+        clone["taskSpec"]["steps"] = json!([{"name": "s", "ref": {"name": "git-clone"}}]);
+        let mut run = with_generation(Some(17), run_of(vec![clone]));
+        let command = [tenon_tekton::pod::NATIVE_PROGRAM, "native-step", "git-clone"];
+        let action = json!({"metadata": {"name": "git-clone"}, "spec": {"image": image, "command": command}});
+        run.step_actions.insert("git-clone".to_owned(), serde_json::from_value(action).unwrap());
+        let mut sim = Sim::with_export(run);
+        end_with_problems(&mut sim, exit_code, [None, None]);
+        assert_eq!(sim.task_end().status, Some(status), "{image}, {exit_code}");
+    }
+}
+
+#[test]
 fn unsaved_files_use_up_a_retry() {
     for generation in [16, 17] {
         let mut build = annotated("build", json!({}));

@@ -4,16 +4,24 @@
 //! moves the attempt to another agent, or ends it as `infrafailed`.
 
 use super::{Context, TaskRunOutcome, TaskRunOutcomeKind};
+use crate::codes::{INFRA_NO_AGENT, INFRA_NO_STORE};
 
 /// The codes of the problems with saving that the files themselves have. All other codes of the
 /// chunk store describe the store, the network or the agent's disk.
 const PROBLEMS_OF_FILES: [&str; 2] = ["too-large", "too-deep"];
+
+/// Tekton's reasons for [`Cause::UnreachableServer`] and [`Cause::Wait`].
+const OWN_ENDS: [&str; 2] = ["StepFailed", "TaskRunTimeout"];
 
 /// The reason why an attempt has not succeeded.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Cause<'a> {
     /// A step or sidecar has failed, or its results or test reports are invalid.
     Steps,
+    /// A Git server or a registry has not responded, although the agent has retried the request.
+    UnreachableServer,
+    /// The task's timeout has expired while it waited in the queue with this reason.
+    Wait(&'a str),
     /// The agent cannot run the task as it is written, or cannot find its image.
     Refusal,
     /// The steps have succeeded, but their files were not saved because of this problem.
@@ -41,7 +49,12 @@ impl Cause<'_> {
             Cause::Machine { .. } => Consequence::GiveUp,
             // The agent has already waited for the store, and steps may not be safe to repeat.
             Cause::UnsavedFiles(problem) if is_problem_of_storage(problem) => Consequence::GiveUp,
-            Cause::Steps | Cause::Refusal | Cause::UnsavedFiles(_) => Consequence::Fail,
+            Cause::UnreachableServer | Cause::Wait(INFRA_NO_AGENT | INFRA_NO_STORE) => {
+                Consequence::GiveUp
+            }
+            Cause::Steps | Cause::Refusal | Cause::UnsavedFiles(_) | Cause::Wait(_) => {
+                Consequence::Fail
+            }
         }
     }
 
@@ -61,9 +74,11 @@ impl Cause<'_> {
 }
 
 impl TaskRunOutcome {
-    /// Returns whether the attempt was interrupted by its machine, so that its files do not count.
+    /// Returns whether the attempt was interrupted by its machine. Its files then do not count, and
+    /// the task's `retries` do not apply.
     pub(crate) fn is_loss(&self) -> bool {
-        self.kind == TaskRunOutcomeKind::Infra && !self.is_about_unsaved_files()
+        let is_own_end = self.is_about_unsaved_files() || OWN_ENDS.contains(&self.reason.as_str());
+        self.kind == TaskRunOutcomeKind::Infra && !is_own_end
     }
 }
 
@@ -75,7 +90,7 @@ fn is_problem_of_storage(problem: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::Cause::{Machine, Refusal, Steps, UnsavedFiles};
+    use super::Cause::{Machine, Refusal, Steps, UnreachableServer, UnsavedFiles, Wait};
     use super::Consequence::{Fail, GiveUp, Move};
 
     #[test]
@@ -90,6 +105,10 @@ mod tests {
             (UnsavedFiles("cannot store a pack: connection refused [blobs/remote]"), GiveUp),
             (UnsavedFiles("the store is full [overloaded/blobs-full] [blobs/io]"), GiveUp),
             (UnsavedFiles("No space left on device [blobs/no-space]"), GiveUp),
+            (UnreachableServer, GiveUp),
+            (Wait("infra/no-store"), GiveUp),
+            (Wait("infra/no-agent"), GiveUp),
+            (Wait("infra/no-room"), Fail),
             (Machine { placement: 1 }, Move),
             (Machine { placement: 3 }, Move),
             (Machine { placement: 4 }, GiveUp),

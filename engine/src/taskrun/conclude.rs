@@ -128,11 +128,22 @@ impl TaskRunState {
         let reason = *self.attempt.stopping.get_or_insert(reason);
         match self.attempt.phase {
             AttemptPhase::Queued | AttemptPhase::Waiting if self.followed.is_none() => {
-                let verdict = self.stopped_verdict(reason);
+                let verdict = self.blame_wait(ctx, self.stopped_verdict(reason));
                 self.conclude(ctx, ctx.now, verdict)
             }
             _ => AttemptChange::None,
         }
+    }
+
+    /// Turns a timeout into an infrastructure failure if the cluster could not start the attempt.
+    fn blame_wait(&self, ctx: &Context<'_>, verdict: TaskRunOutcome) -> TaskRunOutcome {
+        let is_timeout = verdict.kind == TaskRunOutcomeKind::TimedOut;
+        let Some(waits) = self.attempt.waits.as_ref().filter(|_| is_timeout) else {
+            return verdict;
+        };
+        let message = format!("{}, while it waited: {}", verdict.message, waits.message);
+        let blamed = Cause::Wait(&waits.reason).outcome(ctx, &verdict.reason, message);
+        if blamed.kind == TaskRunOutcomeKind::Infra { blamed } else { verdict }
     }
 
     /// Ends the TaskRun as an infrastructure failure, because no coordinator will continue the run.
@@ -210,6 +221,15 @@ impl TaskRunState {
         if has_succeeded {
             return self.missing_results_verdict().unwrap_or(verdict);
         }
+        if ctx.header.has_rules_of_generation_17()
+            && verdict::has_unreachable_server(self, &verdict)
+        {
+            let message = format!(
+                "{}; the Git server cannot be reached, see the step's log",
+                verdict.message
+            );
+            return Cause::UnreachableServer.outcome(ctx, &verdict.reason, message);
+        }
         Cause::Steps.outcome(ctx, &verdict.reason, verdict.message)
     }
 
@@ -249,10 +269,12 @@ impl TaskRunState {
         reason: &str,
         message: &str,
     ) -> AttemptChange {
-        let cause = Cause::Machine { placement: self.attempt.placement };
-        // A local run has no other agent, and its only one has already retried the pull.
-        let is_final = reason == IMAGE_PULL_FAILURE && ctx.header.is_local();
-        if is_final || cause.consequence() != Consequence::Move {
+        let cause = match reason {
+            // A local run has no other agent, and its only one has already retried the pull.
+            IMAGE_PULL_FAILURE if ctx.header.is_local() => Cause::UnreachableServer,
+            _ => Cause::Machine { placement: self.attempt.placement },
+        };
+        if cause.consequence() != Consequence::Move {
             let verdict = cause.outcome(ctx, reason, message.to_owned());
             return self.conclude(ctx, time, verdict);
         }

@@ -2,6 +2,8 @@
 //! and the message have the same priorities as in Tekton: sidecars before steps, and lack of memory
 //! before other failures.
 
+use tenon_tekton::pod::{NATIVE_EXIT_UNREACHABLE, NATIVE_IMAGE};
+
 use super::{SidecarProgress, StepProgress, TaskRunOutcome, TaskRunOutcomeKind, TaskRunState};
 use crate::report::Ending;
 
@@ -46,6 +48,16 @@ pub(super) fn container_verdict(task_run: &mut TaskRunState) -> TaskRunOutcome {
             message: "All Steps have completed executing".to_owned(),
         },
     }
+}
+
+/// Returns whether the step that has failed the attempt is a checkout whose server did not respond.
+pub(super) fn has_unreachable_server(task_run: &TaskRunState, verdict: &TaskRunOutcome) -> bool {
+    let failed = task_run.attempt.steps.iter().find(|step| step_failure(step).is_some());
+    let Some((_, end)) = failed.and_then(|step| step.end.as_ref()) else { return false };
+    let mut steps = task_run.attempt.pod.iter().flat_map(|pod| &pod.steps);
+    verdict.reason == "StepFailed"
+        && end.exit_code == i32::from(NATIVE_EXIT_UNREACHABLE)
+        && steps.any(|step| step.name == end.step && step.image == NATIVE_IMAGE)
 }
 
 /// Returns Tekton's reason and message for a failed attempt. `None` if the attempt did not fail.

@@ -47,7 +47,8 @@ pub use images::{image_is_allowed, image_matches, match_wildcards};
 pub use merge::merge_template;
 pub(crate) use merge::{count_template_copies, merge_lists};
 pub use native::{
-    NATIVE_IMAGE, NATIVE_PROGRAM, NATIVE_SECRET, PARAM_PREFIX, restore_native_params,
+    NATIVE_EXIT_UNREACHABLE, NATIVE_IMAGE, NATIVE_PROGRAM, NATIVE_SECRET, PARAM_PREFIX,
+    restore_native_params,
 };
 pub use plan::{Plan, PlanError, PlanInput, claims, plan};
 pub(crate) use quantity::canonical_quantity;

@@ -21,6 +21,8 @@ use crate::v1::{Param, ParamValue, Step, StepResult};
 pub const NATIVE_IMAGE: &str = "tenon.dev/native-step";
 /// The path of the program `tenon` in the container of a native step.
 pub const NATIVE_PROGRAM: &str = "/tekton/native/tenon";
+/// The exit code of a checkout whose Git server cannot be reached (`EX_TEMPFAIL`).
+pub const NATIVE_EXIT_UNREACHABLE: u8 = 75;
 /// The prefix of environment variables that contain the values of a Secret. A native step refers to
 /// such a value as `$(secret.KEY)`.
 pub const NATIVE_SECRET: &str = "secret.";

@@ -33,7 +33,7 @@ use tenon_entrypoint::step_files::{NOT_A_FILE, read_confined};
 use tenon_steps::{
     Count, Definition, DurationParam, Error, Outcome, Result, TaskDirectories, definition,
 };
-use tenon_tekton::pod::restore_native_params;
+use tenon_tekton::pod::{NATIVE_EXIT_UNREACHABLE, restore_native_params};
 
 use crate::codes;
 
@@ -75,6 +75,10 @@ pub fn run(name: &str) -> u8 {
                 && UNKNOWN_HOST_ERRORS.iter().any(|text| error.message.contains(text));
             let help = if is_unknown_host { UNKNOWN_HOST_HELP } else { "" };
             eprintln!("{name}: {error}{help} ({})", error.code);
+            let is_outage = name == "git-clone" && error.is_retryable;
+            if is_outage && !machine_errors::is_of_machine(&error) {
+                return NATIVE_EXIT_UNREACHABLE;
+            }
             machine_errors::exit_code(&error)
         }
     }
