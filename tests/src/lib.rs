@@ -80,9 +80,14 @@ pub struct CommandOutput {
 }
 
 impl Tenon {
-    /// Creates an instance that runs steps in Docker.
+    /// Creates an instance that runs steps in Docker. If the engine is rootless,
+    /// `TENON_TEST_ENGINE_USER` contains the ID of its user, who then runs all commands.
     pub fn docker() -> Tenon {
-        Tenon::with_backend("docker")
+        let tenon = Tenon::with_backend("docker");
+        match std::env::var("TENON_TEST_ENGINE_USER") {
+            Ok(user) => tenon.of_user(user.parse().unwrap()),
+            Err(_) => tenon,
+        }
     }
 
     /// Creates an instance that runs steps as processes on this machine.

@@ -18,7 +18,9 @@ use tenon_tests::docker::Daemon;
 
 #[test]
 fn on_docker() {
-    run_all("docker", Tenon::docker);
+    // The user of a rootless engine has no control groups, so memory limits have no effect.
+    let is_rootless = std::env::var_os("TENON_TEST_ENGINE_USER").is_some();
+    run_some("docker", |name| name != "oom" || !is_rootless, Tenon::docker);
 }
 
 // The backend `containers` runs images, so it must pass the same cases as Docker.

@@ -106,9 +106,22 @@ fn needs_other_users(key: &str) -> bool {
     matches!(key.split(' ').nth(1), Some("owner" | "user"))
 }
 
+/// Returns the observations, without the name of the step, in which the tested engine is known to
+/// differ from Docker as root. `cargo xtask engines` names the engine in `TENON_TEST_ENGINE`.
+fn list_known_differences() -> Vec<String> {
+    let engine = std::env::var("TENON_TEST_ENGINE").unwrap_or_default();
+    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/parity/engine-differences.txt");
+    let text = std::fs::read_to_string(file).unwrap();
+    let entries = text.lines().filter(|line| !line.starts_with('#'));
+    let entries = entries.filter_map(|line| line.split_once(": "));
+    entries.filter(|(word, _)| engine.contains(word)).map(|(_, name)| name.to_owned()).collect()
+}
+
 /// Returns one line for each observation that differs from the expected one.
 fn compare(backend: &str, expected: &Report, actual: &Report) -> Vec<String> {
-    let keys: BTreeSet<&String> = expected.keys().chain(actual.keys()).collect();
+    let known = list_known_differences();
+    let mut keys: BTreeSet<&String> = expected.keys().chain(actual.keys()).collect();
+    keys.retain(|key| key.split_once(' ').is_none_or(|(_, name)| !known.contains(&name.into())));
     let describe = |key: &String| {
         let [expected, actual] =
             [expected, actual].map(|report| report.get(key).map_or("(missing)", String::as_str));

@@ -158,7 +158,17 @@ fn busybox_layers() -> Vec<Vec<u8>> {
     let manifest: Value =
         serde_json::from_slice(&read_file(&saved, "manifest.json").unwrap()).unwrap();
     let files = manifest[0]["Layers"].as_array().unwrap();
-    files.iter().map(|file| read_file(&saved, file.as_str().unwrap()).unwrap()).collect()
+    let layers = files.iter().map(|file| read_file(&saved, file.as_str().unwrap()).unwrap());
+    layers.map(|layer| decompress(&layer)).collect()
+}
+
+/// Returns the plain archive of a layer, which the containerd image store saves in compressed form.
+fn decompress(layer: &[u8]) -> Vec<u8> {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, layer).unwrap();
+    // With `--force`, gzip copies data that is not compressed.
+    let mut gzip = Command::new("gzip");
+    gzip.args(["--decompress", "--force", "--stdout"]).arg(file.path()).output().unwrap().stdout
 }
 
 fn read_file(archive: &[u8], path: &str) -> Option<Vec<u8>> {

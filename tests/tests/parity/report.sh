@@ -67,7 +67,8 @@ done
 
 show "etc modes" stat -c %A /etc/hosts /etc/hostname /etc/resolv.conf
 show "etc hostname" cat /etc/hostname
-show "etc hosts" grep -E 'localhost|ip6-|alias.test|image' /etc/hosts
+# Versions of Docker write the same address as fe00::0 or as fe00::.
+show "etc hosts" sh -c "grep -E 'localhost|ip6-|alias.test|image' /etc/hosts | sed 's/::0/::/'"
 try "etc hosts has the address of eth0" "ip -4 address show eth0 | grep -F \"inet \$(hostname -i)/\""
 show "etc resolv.conf" sh -c "grep -E '^(search|options)' /etc/resolv.conf | sort"
 show "etc mtab" readlink /etc/mtab
