@@ -32,6 +32,10 @@ journeys *names:
 bench suite="local" *options:
     cargo xtask bench {{suite}} {{options}}
 
-# Run a cluster, and kill and disconnect its processes
+# Run the conformance cases and the parity tests on current versions of Docker and Podman
+engines *kinds:
+    cargo xtask engines {{kinds}}
+
+# Run a cluster, and break its processes, Docker, disks and object store
 chaos *options:
     cargo xtask chaos {{options}}

@@ -58,7 +58,7 @@ static DOWNLOADED_LISTS: OnceLock<PathBuf> = OnceLock::new();
 
 /// Creates an apt-get command that treats all packages as not installed. Downloads go to the cache
 /// subdirectory `archives`.
-fn create_apt_command(archives: &str, args: &[&str], packages: &[&str]) -> Result<Command> {
+pub fn create_apt_command(archives: &str, args: &[&str], packages: &[&str]) -> Result<Command> {
     if !is_installed("apt-get") || !is_installed("dpkg-deb") {
         return Err("apt-get and dpkg-deb are required: the container images of the tests consist of packages of Debian or Ubuntu".to_owned());
     }

@@ -2,9 +2,10 @@
 //! `xtask/features/` explains how.
 
 use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::command::{Result, cargo, read_output, run};
+use crate::command::{Result, cargo, read_output, run, target_dir};
 
 /// The package that enables all features which the workspace uses.
 pub const FEATURES_PACKAGE: &str = "tenon-features";
@@ -20,6 +21,16 @@ pub fn cargo_for(subcommand: &[&str], packages: &[&str]) -> Command {
 /// Builds the programs of these packages in `target/debug`.
 pub fn build(packages: &[&str]) -> Result {
     run(cargo_for(&["build"], packages))
+}
+
+/// Returns the absolute path of the program to test: the `existing` one, or a new debug build.
+pub fn find_or_build_tenon(existing: Option<&Path>) -> Result<PathBuf> {
+    match existing {
+        Some(path) => {
+            path.canonicalize().map_err(|error| format!("cannot find {}: {error}", path.display()))
+        }
+        None => build(&["tenon"]).map(|()| target_dir().join("debug/tenon")),
+    }
 }
 
 /// Fails if the workspace enables a feature that [`FEATURES_PACKAGE`] does not.

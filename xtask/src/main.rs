@@ -14,6 +14,7 @@ mod conda_packages;
 mod debian_packages;
 mod dependencies;
 mod docker_daemon;
+mod engines;
 mod features;
 mod files;
 mod heartbeat;
@@ -78,6 +79,8 @@ fn main() -> ExitCode {
         "web" => web::web(args, ask),
         "simulate" => return simulation::simulate(args),
         "chaos" => chaos::chaos(args, ask),
+        "engines" => engines::run(args, ask),
+        engines::trial::TASK => engines::trial::run_in_namespace(args),
         "journeys" => journeys::run(args, ask),
         "upgrade" => upgrade::test_upgrade(args, ask),
         "traces-backend" => check_options(args, &[]).and_then(|()| backends::test_traces()),

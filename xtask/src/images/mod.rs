@@ -46,6 +46,15 @@ pub fn download_packages() -> Result {
     download_packages_of(&RECIPES.iter().collect::<Vec<_>>())
 }
 
+/// Downloads the packages of some images, so that [`build_only`] needs no network.
+pub fn download_packages_only(names: &[&str]) -> Result {
+    download_packages_of(&select_recipes(names))
+}
+
+fn select_recipes(names: &[&str]) -> Vec<&'static Recipe> {
+    RECIPES.iter().filter(|recipe| names.contains(&recipe.name)).collect()
+}
+
 fn download_packages_of(recipes: &[&Recipe]) -> Result {
     let mut packages: Vec<&str> =
         recipes.iter().flat_map(|recipe| recipes::list_packages(recipe)).collect();
@@ -56,17 +65,26 @@ fn download_packages_of(recipes: &[&Recipe]) -> Result {
 
 /// Builds the test images that are missing or outdated. If `force` is true, builds all of them.
 pub fn build(force: bool) -> Result {
+    build_recipes(&RECIPES.iter().collect::<Vec<_>>(), force)
+}
+
+/// Builds the test images with these names, if they are missing or outdated.
+pub fn build_only(names: &[&str]) -> Result {
+    build_recipes(&select_recipes(names), false)
+}
+
+fn build_recipes(recipes: &[&Recipe], force: bool) -> Result {
     let step = Step::start("container images of the tests");
     let version = compute_version();
     let is_outdated =
         |recipe: &&Recipe| force || read_version(&test_tag(recipe)).as_ref() != Some(&version);
-    let outdated: Vec<&Recipe> = RECIPES.iter().filter(is_outdated).collect();
+    let outdated: Vec<&Recipe> = recipes.iter().copied().filter(is_outdated).collect();
     if !outdated.is_empty() {
         download_packages_of(&outdated)?;
         step.report("packages downloaded");
         build_in_parallel(&outdated, &version)?;
     }
-    for recipe in &RECIPES {
+    for recipe in recipes {
         // The user may have pulled an image with this name.
         if exists(recipe.name) && read_version(recipe.name).is_none() {
             println!("    {} is another image; the stand-in is {}", recipe.name, test_tag(recipe));
@@ -78,7 +96,7 @@ pub fn build(force: bool) -> Result {
     // removed.
     let filter = format!("label={VERSION_LABEL}");
     read_output(command("docker", ["image", "prune", "--force", "--filter", &filter]))?;
-    let up_to_date = RECIPES.len() - outdated.len();
+    let up_to_date = recipes.len() - outdated.len();
     step.report(&format!("{} images built, {up_to_date} up to date", outdated.len()));
     Ok(())
 }
