@@ -1,9 +1,10 @@
 //! Runs SeaweedFS, an object store with the API of Amazon S3, on the loopback interface. `cargo xtask`
 //! downloads it, and sets `TENON_WEED`.
 
+use std::io::Write as _;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use crate::process::Process;
 use crate::{http_get, wait_until};
@@ -59,11 +60,30 @@ impl SeaweedFs {
         std::fs::create_dir_all(dir).unwrap();
         let mut server = SeaweedFs { process: None, dir: dir.to_owned(), first_port: find_ports() };
         server.restart();
-        wait_until("the bucket", || server.request("PUT", "", "").is_some());
-        // Small objects would be stored without the volume server, which starts separately.
-        let content = "x".repeat(5_000);
-        wait_until("the first object", || server.request("PUT", "/ready", &content).is_some());
+        wait_until("the bucket", || server.request("PUT", "", b"").is_some());
+        server.wait_until_ready();
         server
+    }
+
+    /// Waits until the server accepts objects.
+    pub fn wait_until_ready(&self) {
+        // Small objects would be stored without the volume server, which starts separately.
+        wait_until("the object store", || self.write_object("ready", &[b'x'; 5_000]));
+    }
+
+    /// Kills the server. Its data stays for [`SeaweedFs::restart`].
+    pub fn kill(&mut self) {
+        self.process = None;
+    }
+
+    /// Suspends the server, which then accepts connections but does not respond.
+    pub fn pause(&mut self) {
+        self.process.iter_mut().for_each(Process::stop);
+    }
+
+    /// Resumes the server after [`SeaweedFs::pause`].
+    pub fn resume(&mut self) {
+        self.process.iter_mut().for_each(Process::go_on);
     }
 
     /// Kills the server, and starts it again with the same data and address. It needs about 20
@@ -92,9 +112,31 @@ impl SeaweedFs {
 
     /// Returns the keys of the first 1,000 objects, or `None` if the server does not respond.
     pub fn list_keys(&self) -> Option<Vec<String>> {
-        let listing = self.request("GET", "?list-type=2", "")?;
+        self.list_keys_after("")
+    }
+
+    /// Returns up to 1,000 keys that follow `key`, or `None` if the server does not respond.
+    pub fn list_keys_after(&self, key: &str) -> Option<Vec<String>> {
+        let query = format!("?list-type=2&start-after={}", key.replace('/', "%2F"));
+        let listing = self.request("GET", &query, b"")?;
+        let listing = String::from_utf8_lossy(&listing);
         let keys = listing.split("<Key>").skip(1).filter_map(|rest| rest.split_once("</Key>"));
         Some(keys.map(|(key, _)| key.to_owned()).collect())
+    }
+
+    /// Returns the content of an object, or `None` if the request fails.
+    pub fn read_object(&self, key: &str) -> Option<Vec<u8>> {
+        self.request("GET", &format!("/{key}"), b"")
+    }
+
+    /// Creates or replaces an object. Returns whether the request was successful.
+    pub fn write_object(&self, key: &str, content: &[u8]) -> bool {
+        self.request("PUT", &format!("/{key}"), content).is_some()
+    }
+
+    /// Deletes an object. Returns whether the request was successful.
+    pub fn delete_object(&self, key: &str) -> bool {
+        self.request("DELETE", &format!("/{key}"), b"").is_some()
     }
 
     /// Reads the server's own counters.
@@ -107,18 +149,21 @@ impl SeaweedFs {
     }
 
     /// Sends a request for a path in the bucket. Returns the response if it is successful.
-    fn request(&self, method: &str, path: &str, body: &str) -> Option<String> {
+    fn request(&self, method: &str, path: &str, body: &[u8]) -> Option<Vec<u8>> {
         let mut curl = Command::new("curl");
         curl.args(["--fail", "--silent", "--noproxy", "*", "--max-time", "30"]);
         curl.args(["--aws-sigv4", "aws:amz:us-east-1:s3", "--user"]);
         curl.arg(format!("{ACCESS_KEY}:{SECRET_KEY}"));
         curl.args(["--header", "x-amz-content-sha256: UNSIGNED-PAYLOAD", "--request", method]);
         if !body.is_empty() {
-            curl.args(["--data", body]);
+            curl.args(["--data-binary", "@-"]);
         }
-        let output =
-            curl.arg(format!("http://{}/{BUCKET}{path}", self.address())).output().unwrap();
-        output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
+        curl.arg(format!("http://{}/{BUCKET}{path}", self.address()));
+        let mut curl = curl.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        // curl reads the whole body before it sends the request.
+        curl.stdin.take().unwrap().write_all(body).unwrap();
+        let output = curl.wait_with_output().unwrap();
+        output.status.success().then_some(output.stdout)
     }
 
     fn ports(&self) -> impl Iterator<Item = (&'static str, u16)> {

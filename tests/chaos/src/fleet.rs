@@ -268,7 +268,8 @@ fn difference(one: &Path, other: &Path, last: u64) -> Result<Option<String>, Fai
     Ok(None)
 }
 
-fn read(file: &Path) -> Result<Read, Failure> {
+/// Reads and checks a file with all events of a cluster.
+pub fn read(file: &Path) -> Result<Read, Failure> {
     let open = File::open(file).map_err(|error| format!("{}: {error}", file.display()))?;
     let mut read = Read::default();
     for line in BufReader::new(open).split(b'\n') {

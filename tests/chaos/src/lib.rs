@@ -1,6 +1,6 @@
 //! Chaos tests with real processes: coordinators and agents are killed, suspended and disconnected
 //! while users run pipelines. At the end, no run may be lost or executed twice, and all nodes must
-//! have the same events.
+//! have the same events. The module `infrastructure` breaks Docker, disks and the object store.
 //!
 //! The tests require root, `ip` and `iptables`, and Docker if steps run in it. They do not check
 //! how long anything takes, except that everything must end within minutes after the last fault.
@@ -12,6 +12,7 @@ mod faults;
 mod fence;
 mod fleet;
 mod history;
+mod infrastructure;
 mod kinds;
 mod listeners;
 mod network;

@@ -34,6 +34,13 @@ impl Random {
         1 + usize::try_from(self.below(count as u64)).unwrap_or(0)
     }
 
+    /// Puts the elements in a random order.
+    pub fn shuffle<T>(&mut self, elements: &mut [T]) {
+        for count in (2..=elements.len()).rev() {
+            elements.swap(count - 1, self.among(count) - 1);
+        }
+    }
+
     /// Returns a random element.
     pub fn pick<'a, T>(&mut self, of: &'a [T]) -> &'a T {
         let index = self.below(of.len() as u64);

@@ -15,7 +15,7 @@ use crate::listeners::Listeners;
 use crate::placements::{self, Placements};
 use crate::random::Random;
 use crate::users::{UserRequest, Users};
-use crate::{Backend, Failure, around, fence};
+use crate::{Backend, Failure, around, fence, infrastructure};
 
 /// The number of agents in most tests.
 const AGENTS: usize = 3;
@@ -48,6 +48,8 @@ pub enum Work {
         /// The number of faults to inject into agents.
         agents: usize,
     },
+    /// Breaks Docker, the disks of agents and the object store during this number of correct runs.
+    Infrastructure(usize),
     /// Disconnects agents this number of times, while steps write to a shared file.
     Partitions(usize),
     /// Injects all kinds of faults while a command uses the cluster.
@@ -121,7 +123,8 @@ pub fn run(options: &Options) -> Result<Outcome, Failure> {
         }
     });
     drop(runtime);
-    if options.backend == Backend::Docker {
+    // The test of the infrastructure has removed its daemons, with their containers.
+    if options.backend == Backend::Docker && !matches!(options.work, Work::Infrastructure(_)) {
         placements::clean_up(dir.path());
     }
     if let Err(error) = result {
@@ -153,16 +156,21 @@ async fn attempt(
     outcome: &mut Outcome,
     began: &mut bool,
 ) -> Result<(), Failure> {
-    let agents = match options.work {
-        Work::Partitions(_) => fence::AGENTS,
-        _ => AGENTS,
-    };
-    let fleet = Fleet::start(options, dir, agents).await?;
-    *began = true;
+    let mut start_fleet =
+        async |agents| Fleet::start(options, dir, agents).await.inspect(|_| *began = true);
     match &options.work {
-        Work::Harm { kills, agents } => harm(options, (*kills, *agents), fleet, dir, outcome).await,
-        Work::Partitions(count) => fence::partitions(options, *count, fleet, dir, outcome).await,
+        Work::Harm { kills, agents } => {
+            harm(options, (*kills, *agents), start_fleet(AGENTS).await?, dir, outcome).await
+        }
+        Work::Infrastructure(runs) => {
+            infrastructure::run(options, *runs, dir, outcome, began).await
+        }
+        Work::Partitions(count) => {
+            let fleet = start_fleet(fence::AGENTS).await?;
+            fence::partitions(options, *count, fleet, dir, outcome).await
+        }
         Work::Around { command, calm } => {
+            let fleet = start_fleet(AGENTS).await?;
             around::around(options, command, *calm, fleet, dir, outcome).await
         }
     }
