@@ -22,8 +22,14 @@ const JSON: &str = "tenon.control.v1";
 const RESULTS: &str = "tekton.results.v1alpha2";
 
 /// Messages with binary data. They are only sent over gRPC, and have no JSON form.
-const NOT_JSON: [&str; 5] =
-    ["EventBatch", "BackupChunk", "ProbeRequest", "BackupRequest", "GetArtifactChunksRequest"];
+const NOT_JSON: [&str; 6] = [
+    "EventBatch",
+    "BackupChunk",
+    "ProbeRequest",
+    "BackupRequest",
+    "GetArtifactChunksRequest",
+    "GetBackupSnapshotChunksRequest",
+];
 
 fn main() -> Result<()> {
     let mut sources = Vec::new();

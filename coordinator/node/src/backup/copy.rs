@@ -18,6 +18,10 @@ const THREADS: usize = 6;
 /// Returns those of the requested chunks that exist and match their IDs.
 pub(super) type ChunkSource<'a> = &'a (dyn Fn(&[ChunkId]) -> Result<Vec<EncodedChunk>> + Sync);
 
+/// Like [`ChunkSource`], for chunks of the given snapshot.
+pub(super) type SnapshotChunkSource<'a> =
+    &'a (dyn Fn(SnapshotId, &[ChunkId]) -> Result<Vec<EncodedChunk>> + Sync);
+
 /// A store that receives chunks, and knows which ones it already has.
 pub(super) struct Target<'a> {
     store: &'a dyn ChunkStore,
@@ -75,7 +79,7 @@ impl<'a> Target<'a> {
     pub fn copy_snapshots(
         &self,
         snapshots: &BTreeSet<SnapshotId>,
-        source: ChunkSource<'_>,
+        source: SnapshotChunkSource<'_>,
     ) -> Result<Copied> {
         let snapshots: Vec<SnapshotId> = snapshots.iter().copied().collect();
         let needed = Mutex::new(BTreeSet::new());
@@ -96,30 +100,43 @@ impl<'a> Target<'a> {
         self.copy_groups(std::mem::take(&mut *lock(&groups)), source)?;
         let absent: HashSet<ChunkId> = chunks.iter().filter(|id| !self.has(id)).copied().collect();
         if !absent.is_empty() {
-            chunks.retain(|id| !absent.contains(id));
             // The manifests are read again, because their lists together can be very large.
+            let find_absent = |snapshot: SnapshotId| -> Result<Vec<ChunkId>> {
+                let (mut chunks, _) = self.read_manifest(snapshot, source)?;
+                chunks.retain(|id| absent.contains(id) && !self.has(id));
+                chunks.sort_unstable();
+                chunks.dedup();
+                Ok(chunks)
+            };
+            // Each chunk was requested from only one snapshot. Others may have their own copy of it.
+            let affected = Mutex::new(Vec::new());
             in_parallel(&snapshots, |snapshot| {
-                let (chunks, _) = self.read_manifest(*snapshot, source)?;
-                if chunks.iter().any(|id| absent.contains(id)) {
+                let ids = find_absent(*snapshot)?;
+                lock(&affected).extend((!ids.is_empty()).then_some(*snapshot));
+                let mut batches = ids.chunks(MAX_CHUNKS_PER_REQUEST);
+                batches.try_for_each(|batch| self.put(&source(*snapshot, batch)?))
+            })?;
+            let affected = std::mem::take(&mut *lock(&affected));
+            in_parallel(&affected, |snapshot| {
+                if !find_absent(*snapshot)?.is_empty() {
                     lock(&incomplete).insert(*snapshot);
                 }
                 Ok(())
             })?;
+            chunks.retain(|id| self.has(id));
         }
         let incomplete = std::mem::take(&mut *lock(&incomplete));
         Ok(Copied { chunks, incomplete })
     }
 
-    /// Copies chunks snapshot by snapshot. A coordinator finds the chunks in packs fastest after a
-    /// request for their snapshot's root.
+    /// Copies chunks snapshot by snapshot.
     fn copy_groups(
         &self,
         groups: Vec<(SnapshotId, Vec<ChunkId>)>,
-        source: ChunkSource<'_>,
+        source: SnapshotChunkSource<'_>,
     ) -> Result<()> {
         let copy = |(snapshot, ids): &(SnapshotId, Vec<ChunkId>)| {
-            source(&[snapshot.0])?;
-            self.copy_chunks(ids, source)
+            self.copy_chunks(ids, &|batch| source(*snapshot, batch))
         };
         // A large group uses several threads by itself.
         let (small, large): (Vec<_>, Vec<_>) =
@@ -138,9 +155,10 @@ impl<'a> Target<'a> {
     fn read_manifest(
         &self,
         snapshot: SnapshotId,
-        source: ChunkSource<'_>,
+        source: SnapshotChunkSource<'_>,
     ) -> Result<(Vec<ChunkId>, bool)> {
-        let reader = CopyOnRead { target: self, source, failure: Mutex::default() };
+        let source = |ids: &[ChunkId]| source(snapshot, ids);
+        let reader = CopyOnRead { target: self, source: &source, failure: Mutex::default() };
         let mut chunks = Vec::new();
         let result = chunks_of(snapshot, &reader, &mut |id| chunks.push(id));
         let failure = lock(&reader.failure).take();

@@ -13,8 +13,9 @@ use serde::{Serialize, Serializer};
 use tenon_blobs::{ChunkId, EncodedChunk, SnapshotId};
 use tenon_client::Client;
 use tenon_engine::Time;
+use tenon_fault::codes;
 use tenon_proto::agent::v1::ChunkIds;
-use tenon_proto::control::v1::GetAuditFileRequest;
+use tenon_proto::control::v1::{GetAuditFileRequest, GetBackupSnapshotChunksRequest};
 use tenon_replica::replica::Member;
 use tenon_replica::wall_clock::now;
 use tokio::runtime::Handle;
@@ -106,7 +107,7 @@ pub fn create(
     let mut states = 0;
     let (state, copied) = loop {
         let state = cluster.save_state(&destination, &target)?;
-        let source = |ids: &[ChunkId]| cluster.download_chunks(ids);
+        let source = |snapshot, ids: &[ChunkId]| cluster.download_chunks(snapshot, ids);
         let copied = target.copy_snapshots(&state.owners.snapshots(), &source)?;
         states += 1;
         if copied.incomplete.is_subset(&lost) || states == MAX_STATES {
@@ -193,9 +194,26 @@ impl Cluster<'_> {
         })
     }
 
-    fn download_chunks(&self, ids: &[ChunkId]) -> Result<Vec<EncodedChunk>> {
-        let request = ChunkIds { ids: ids.iter().map(|id| id.0.to_vec()).collect() };
-        let response = self.runtime.block_on(self.client.get_backup_chunks(request))?;
+    fn download_chunks(&self, snapshot: SnapshotId, ids: &[ChunkId]) -> Result<Vec<EncodedChunk>> {
+        let chunks = ChunkIds { ids: ids.iter().map(|id| id.0.to_vec()).collect() };
+        let request = GetBackupSnapshotChunksRequest {
+            snapshot: snapshot.to_string(),
+            chunks: Some(chunks.clone()),
+        };
+        let response = match self.runtime.block_on(self.client.get_backup_snapshot_chunks(request))
+        {
+            // An older coordinator finds the chunks in packs fastest after a request for the root.
+            Err(error)
+                if matches!(error.code(), codes::UNSUPPORTED_METHOD | codes::DENIED_METHOD) =>
+            {
+                let root = ChunkIds { ids: vec![snapshot.0.0.to_vec()] };
+                if root != chunks {
+                    self.runtime.block_on(self.client.get_backup_chunks(root))?;
+                }
+                self.runtime.block_on(self.client.get_backup_chunks(chunks))?
+            }
+            response => response?,
+        };
         let intact = response.chunks.into_iter().filter_map(|chunk| {
             let id = ChunkId::from_bytes(&chunk.id).filter(|id| ids.contains(id))?;
             EncodedChunk::received(id, chunk.packed).ok()

@@ -156,7 +156,7 @@ fn restore_files(
      -> Result<Vec<SnapshotId>> {
         let show_progress = |bytes: u64| progress("restoring files", bytes);
         let target = Target::new(store, had, &show_progress);
-        let copied = target.copy_snapshots(&snapshots, source)?;
+        let copied = target.copy_snapshots(&snapshots, &|_, ids| source(ids))?;
         restored.file_bytes = target.added_bytes();
         restored.missing_files = owners.select(&copied.incomplete);
         Ok(snapshots.difference(&copied.incomplete).copied().collect())

@@ -58,7 +58,8 @@ pub fn verify(backup: &Backup, progress: Progress<'_>) -> Result<Verification> {
     }
     let mut has_lost_files = false;
     if let Some(manifest) = backup.manifest() {
-        let incomplete = verified.copy_snapshots(&owners.snapshots(), &source)?.incomplete;
+        let incomplete =
+            verified.copy_snapshots(&owners.snapshots(), &|_, ids| source(ids))?.incomplete;
         let mut remaining = manifest.read_file_chunks(&source).unwrap_or_else(|error| {
             result.errors.push(error.to_string());
             Vec::new()

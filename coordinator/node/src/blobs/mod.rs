@@ -229,11 +229,16 @@ impl Handle {
         ids.iter().map(chunk).collect()
     }
 
-    /// Returns the chunks with these IDs, except those that no coordinator has.
-    pub async fn get_existing_chunks(&self, ids: Vec<ChunkId>) -> Result<Vec<EncodedChunk>> {
-        let (mut found, failure) = self.find_chunks(None, &ids).await?;
+    /// Returns the chunks with these IDs, except those that no coordinator has. Without `snapshot`,
+    /// each missing chunk causes a search in the packs of all snapshots.
+    pub async fn get_existing_chunks(
+        &self,
+        snapshot: Option<SnapshotId>,
+        ids: Vec<ChunkId>,
+    ) -> Result<Vec<EncodedChunk>> {
+        let (mut found, failure) = self.find_chunks(snapshot, &ids).await?;
         let absent = Vec::from_iter(ids.iter().filter(|id| !found.contains_key(id)).copied());
-        if failure.is_none() && !absent.is_empty() && self.may_have_packs() {
+        if snapshot.is_none() && failure.is_none() && !absent.is_empty() && self.may_have_packs() {
             let packed = self.search_packs(self.find_needed_snapshots().await?, absent).await?;
             found.extend(packed.into_iter().map(|chunk| (chunk.id, chunk)));
         }

@@ -1,19 +1,25 @@
 //! Tests of backups during which the cluster deletes files, or has lost them.
 
 use std::fs;
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
 use std::path::Path;
 use std::sync::Once;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tenon_blobs::{ChunkId, SnapshotId};
 use tenon_client::{Client, Options};
+use tenon_node::NodeOptions;
 use tenon_node::backup::{
     self, Backup, CreatedBackup, Destination, FileOwner, OwnerKind, Pruned, Verification,
 };
 use tenon_proto::agent::v1::report::What;
 use tenon_proto::agent::v1::{ArtifactsSaved, SavedArtifact};
 
+use super::artifacts::{artifact, run_with};
+use super::damage::{bucket_of, save_in_packs, with_bucket};
 use super::{at_once, chunks_on, next_start, save_snapshot, workspace};
 use crate::support::agent::{TestAgent, hello};
 use crate::support::{TASK_RUN, TestNode, cluster_with, stop};
@@ -84,6 +90,68 @@ async fn a_backup_names_the_files_that_the_cluster_has_lost() {
     assert_eq!(names, ["app"]);
     assert_eq!(verified.missing_files, created.missing_files);
     assert!(verified.missing_chunks.is_empty(), "{verified:?}");
+    stop(&mut nodes).await;
+}
+
+/// The number of requests that [`with_expired_store`] has answered.
+static STORE_REQUESTS: AtomicUsize = AtomicUsize::new(0);
+
+/// Starts an object store in which all objects have expired.
+fn with_expired_store(options: &mut NodeOptions) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    options.blobs = Some(format!("http://{}/files", listener.local_addr().unwrap()));
+    std::thread::spawn(move || {
+        for mut connection in listener.incoming().flatten() {
+            let lines = BufReader::new(&connection).lines().map_while(Result::ok);
+            lines.take_while(|line| !line.is_empty()).for_each(drop);
+            STORE_REQUESTS.fetch_add(1, Ordering::Relaxed);
+            let response =
+                "HTTP/1.1 404 Not Found\r\ncontent-length: 0\r\nconnection: close\r\n\r\n";
+            // After a connection error, the client repeats the request.
+            let _ = connection.write_all(response.as_bytes());
+        }
+    });
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_requests_of_a_backup_grow_linearly_with_the_lost_files() {
+    const LOST: usize = 30;
+    let mut nodes = cluster_with(1, with_expired_store).await;
+    let (node, to) = (&nodes[0], TempDir::new().unwrap());
+    let mut agent = TestAgent::dial(&node.url, hello("a1", "LIFE1")).await.unwrap();
+    for number in 0..LOST {
+        let snapshot = SnapshotId(ChunkId::of(&number.to_le_bytes()));
+        run_with(node, &mut agent, vec![artifact("app", &snapshot, 1)]).await;
+    }
+    let before = STORE_REQUESTS.load(Ordering::Relaxed);
+    let (created, _) = back_up(node, to.path(), || {});
+    let requests = STORE_REQUESTS.load(Ordering::Relaxed) - before;
+    assert_eq!(created.missing_files.len(), LOST);
+    assert!((LOST..20 * LOST).contains(&requests), "{requests} requests");
+    stop(&mut nodes).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_chunk_that_one_snapshot_has_lost_is_copied_from_another_one() {
+    let mut nodes = cluster_with(1, with_bucket).await;
+    let (node, dir) = (&nodes[0], workspace());
+    let mut agent = TestAgent::dial(&node.url, hello("a1", "LIFE1")).await.unwrap();
+    // Each snapshot has its own copy of the common files. They lose different chunks.
+    for (name, position) in [("first", 1_000_000), ("second", 4_000_000)] {
+        fs::write(dir.path().join(name), name).unwrap();
+        let snapshot = save_in_packs(node, dir.path(), None).await.unwrap();
+        run_with(node, &mut agent, vec![artifact(name, &snapshot, 1)]).await;
+        let stored = node.handle().find_pack_list(snapshot).await.unwrap().unwrap();
+        let pack = stored.list.packs().iter().max_by_key(|pack| pack.size).unwrap();
+        let (name, size) = (pack.name.to_string(), pack.size as usize);
+        let path = bucket_of(node).join("packs").join(&name[..2]).join(&name);
+        let mut content = fs::read(&path).unwrap();
+        content[size * position / 5_000_000] ^= 1;
+        fs::write(path, content).unwrap();
+    }
+    let to = TempDir::new().unwrap();
+    let (created, verified) = back_up(node, to.path(), || {});
+    assert!(created.missing_files.is_empty() && verified.ok, "{created:?} {verified:?}");
     stop(&mut nodes).await;
 }
 

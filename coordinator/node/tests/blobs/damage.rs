@@ -70,7 +70,7 @@ impl ChunkStore for PackUpload {
     }
 }
 
-async fn save_in_packs(
+pub(super) async fn save_in_packs(
     node: &TestNode,
     dir: &Path,
     base: Option<Arc<PackedSnapshot>>,
@@ -92,11 +92,11 @@ async fn open_packs(node: &TestNode, snapshot: SnapshotId) -> Arc<PackedSnapshot
     Arc::new(PackedSnapshot::open(stored.list.clone(), &read).unwrap())
 }
 
-fn with_bucket(options: &mut NodeOptions) {
+pub(super) fn with_bucket(options: &mut NodeOptions) {
     options.blobs = Some(format!("file://{}/bucket", options.data_dir.display()));
 }
 
-fn bucket_of(node: &TestNode) -> PathBuf {
+pub(super) fn bucket_of(node: &TestNode) -> PathBuf {
     node.dir.path().join("bucket")
 }
 

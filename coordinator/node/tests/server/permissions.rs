@@ -77,6 +77,7 @@ const PERMITTED_CLIENTS: &[(&str, &str)] = &[
     ("tenon.control.v1.Cluster/Transfer", "OA"),
     ("tenon.control.v1.Cluster/Backup", "AB"),
     ("tenon.control.v1.Backups/GetBackupChunks", "AB"),
+    ("tenon.control.v1.Backups/GetBackupSnapshotChunks", "AB"),
     ("tenon.control.v1.Backups/GetAuditFile", "AB"),
     ("tenon.control.v1.Backups/GetOwnAuditFile", "n"),
     ("tenon.control.v1.Cluster/Audit", "An"),

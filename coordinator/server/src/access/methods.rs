@@ -157,7 +157,7 @@ mod tests {
                 // The role can also read the demand for agents.
                 Role::Metrics => 2,
                 // A backup reads the state, chunks and audit logs.
-                Role::Backup => 3,
+                Role::Backup => 4,
                 _ => 1,
             };
             assert_eq!(named.count(), expected, "{role}");
