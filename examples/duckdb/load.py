@@ -77,6 +77,9 @@ def load(database: str, server: str, follow: bool) -> None:
                 raise ConnectionError("the stream has ended in the middle of a line")
             event = json.loads(line)
             if event["kind"] == "stream-error":
+                if event["error"]["code"] == "gone/events":
+                    store(database, lines, position)
+                    sys.exit(f"{server}: {json.dumps(event['error'])}")
                 raise ConnectionError(event["error"]["message"])
             if event["kind"] != "stream-heartbeat":
                 lines.append(line.decode().rstrip("\n"))

@@ -84,6 +84,17 @@ impl Fault {
             .field("name")
     }
 
+    /// Creates the error for events that no longer exist. `last_seq` is the sequence number after
+    /// which events continue, or `None` if no event follows yet.
+    pub fn events_gone(message: String, last_seq: Option<u64>) -> Fault {
+        let mut fault = Fault::new(codes::GONE_EVENTS, message);
+        fault.0.next_since = last_seq;
+        fault.hint(match last_seq {
+            Some(seq) => format!("the events of the cluster continue with since={seq}"),
+            None => "start at the oldest existing event with since=0".to_owned(),
+        })
+    }
+
     /// Creates the error for a request that was not answered before its deadline.
     pub fn deadline() -> Fault {
         Fault::new(

@@ -3,19 +3,24 @@
 //! The leader copies complete parts of the event log to the archive. Each node can then delete
 //! these parts from its disk, and reads them from the archive when they are needed. If the archive
 //! is not available, the parts stay on the disks.
+//!
+//! A store also responds "not found" if its whole bucket or directory is absent. An object therefore
+//! only counts as lost if a listing of its folder succeeds.
 
 use std::collections::VecDeque;
 use std::fmt::Display;
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use tenon_blobs::ObjectStore;
 use tenon_consensus::Role;
 use tenon_fault::{Fault, Result, codes};
 use tenon_replica::archive::{
-    Archive, ArchiveFolder, ArchivePart, RECORDS, SEGMENT_BYTES, boundaries_name, name,
-    segment_name,
+    Archive, ArchiveError, ArchiveFolder, ArchivePart, FOLDER, RECORDS, SEGMENT_BYTES,
+    boundaries_name, name, segment_name,
 };
 use tenon_replica::command::{Command, Retain, RetentionChange};
 use tenon_replica::wall_clock::now;
@@ -27,12 +32,19 @@ use super::{Handle, MemberNode};
 /// The number of archived parts, segments and lists of segments that are cached in memory. Readers of
 /// old events usually need the same one several times.
 const MAX_CACHED_PARTS: usize = 6;
+/// The maximum number of lost ranges that are cached. Finding each needs a listing of the archive.
+const MAX_CACHED_LOSSES: usize = 64;
+/// The time after which a lost object is requested again, because an operator may have restored it.
+const LOSS_LIFETIME: Duration = Duration::from_secs(10);
 /// The maximum number of parts of the event log that are deleted from the archive at once.
 const MAX_DELETED_PARTS: u64 = 1000;
 /// The approximate number of bytes that are read from the event log at a time.
 const READ_BYTES: usize = 1 << 20;
 /// The timeout, in milliseconds, for recording the archive's progress in the replicated state.
 const CHANGE_TIMEOUT_MS: i64 = 10_000;
+
+/// The reason why an object that the store does not find cannot be read.
+const ABSENT: &str = "it does not exist";
 
 /// The in-memory copy of an archived object. It is `None` until the first download has finished.
 type CachedPart = Arc<Mutex<Option<StoredPart>>>;
@@ -45,10 +57,18 @@ enum StoredPart {
     Boundaries(Vec<u64>),
 }
 
+/// Records that were recently found to be lost.
+struct Loss {
+    records: Range<u64>,
+    reason: String,
+    found_at: Instant,
+}
+
 /// The object store that holds the archived event log, with a cache of recently read parts.
 pub(crate) struct EventArchive {
     objects: ObjectStore,
     parts: Mutex<VecDeque<(String, CachedPart)>>,
+    losses: Mutex<VecDeque<Loss>>,
     /// True if the "archive unavailable" warning has already been logged.
     is_unavailable: AtomicBool,
 }
@@ -63,6 +83,7 @@ impl EventArchive {
         Ok(EventArchive {
             objects,
             parts: Mutex::default(),
+            losses: Mutex::default(),
             is_unavailable: AtomicBool::new(false),
         })
     }
@@ -111,28 +132,71 @@ impl EventArchive {
         Ok(stored.map(|stored| serde_json::from_slice(&stored).unwrap_or_default()))
     }
 
-    /// Returns a part or segment from the cache, or else from the object store.
-    fn fetch(&self, name: &str) -> Result<StoredPart, String> {
+    /// Returns a part or segment from the cache, or else from the object store. Returns `None` if the
+    /// store does not find it. `end` is the index after its last record.
+    fn fetch(&self, name: &str, end: u64) -> Result<Option<StoredPart>, ArchiveError> {
         let cache_entry = self.cache_entry(name);
         let mut cache_entry = cache_entry.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(part) = &*cache_entry {
-            return Ok(part.clone());
+        if cache_entry.is_some() {
+            return Ok(cache_entry.clone());
         }
-        let part = match self.objects.get_file(name).map_err(|error| error.to_string())? {
+        let part = match self.objects.get_file(name).map_err(unavailable)? {
             Some(stored) => {
-                let part = ArchivePart::decode(&stored);
-                StoredPart::Records(Arc::new(part.map_err(|why| self.describe_damage(name, why))?))
+                let part = ArchivePart::decode(&stored).map_err(|why| self.lost(name, end, why))?;
+                Some(StoredPart::Records(Arc::new(part)))
             }
-            None => {
-                let missing = || format!("{} does not contain {name}", self.objects.address());
-                StoredPart::Boundaries(self.fetch_boundaries(name)?.ok_or_else(missing)?)
-            }
+            None => self.fetch_boundaries(name).map_err(unavailable)?.map(StoredPart::Boundaries),
         };
-        Ok(cache_entry.insert(part).clone())
+        // An empty list is damaged, and may be repaired.
+        if !matches!(&part, Some(StoredPart::Boundaries(list)) if list.is_empty()) {
+            cache_entry.clone_from(&part);
+        }
+        Ok(part)
     }
 
-    fn describe_damage(&self, name: &str, why: impl Display) -> String {
-        format!("cannot read {name} in {}: {why}", self.objects.address())
+    fn lost(&self, name: &str, until: u64, why: impl Display) -> ArchiveError {
+        let reason = format!("cannot read {name} in {}: {why}", self.objects.address());
+        ArchiveError::Lost { until, reason }
+    }
+
+    /// Returns the index of the first record of the next existing part after the part `number`, or the
+    /// end of the shelf. Fails if the store is not available.
+    fn find_next_part(&self, shelf: &ArchiveFolder, number: u64) -> Result<u64, ArchiveError> {
+        // The mount point of an absent file system is an empty directory.
+        if self.objects.directory().is_some_and(|dir| !dir.join(FOLDER).is_dir()) {
+            return Err(unavailable(format!("{} has no folder {FOLDER}", self.objects.address())));
+        }
+        let folder = format!("{FOLDER}/{}", shelf.name);
+        let files = self.objects.list_files(&folder).map_err(unavailable)?;
+        let parts =
+            files.iter().filter_map(|(file, _)| file.split('.').next()?.parse::<u64>().ok());
+        let next = parts.filter(|part| *part > number).min();
+        Ok(next.map_or(shelf.until, |part| part.saturating_mul(RECORDS).min(shelf.until)))
+    }
+
+    fn read_part(
+        &self,
+        shelf: &ArchiveFolder,
+        index: u64,
+    ) -> Result<Arc<ArchivePart>, ArchiveError> {
+        let number = index / RECORDS;
+        let (name, end) = (name(&shelf.name, number), (number + 1) * RECORDS);
+        let boundaries = match self.fetch(&name, end)? {
+            Some(StoredPart::Records(part)) if index < part.end() => return Ok(part),
+            Some(StoredPart::Records(_)) => return Err(self.lost(&name, end, "it is incomplete")),
+            Some(StoredPart::Boundaries(boundaries)) => boundaries,
+            None => return Err(self.lost(&name, self.find_next_part(shelf, number)?, ABSENT)),
+        };
+        let mut ranges = boundaries.iter().zip(boundaries.iter().skip(1));
+        let Some((&first, &end)) = ranges.find(|(_, end)| index < **end) else {
+            return Err(self.lost(&name, end, format!("no segment holds the record {index}")));
+        };
+        let name = segment_name(&name, first, end);
+        if let Some(StoredPart::Records(segment)) = self.fetch(&name, end)? {
+            return Ok(segment);
+        }
+        self.find_next_part(shelf, number)?;
+        Err(self.lost(&name, end, ABSENT))
     }
 
     /// Uploads an object to the archive and verifies it by reading it back.
@@ -169,22 +233,32 @@ impl EventArchive {
 }
 
 impl Archive for EventArchive {
-    fn part_containing(&self, shelf: &str, index: u64) -> Result<Arc<ArchivePart>, String> {
-        let name = name(shelf, index / RECORDS);
-        let boundaries = match self.fetch(&name)? {
-            StoredPart::Records(part) => return Ok(part),
-            StoredPart::Boundaries(boundaries) => boundaries,
-        };
-        let mut ranges = boundaries.iter().zip(boundaries.iter().skip(1));
-        let range = ranges.find(|(_, end)| index < **end);
-        match range
-            .map(|(first, end)| self.fetch(&segment_name(&name, *first, *end)))
-            .transpose()?
-        {
-            Some(StoredPart::Records(segment)) => Ok(segment),
-            _ => Err(self.describe_damage(&name, format!("no segment holds the record {index}"))),
+    fn part_containing(
+        &self,
+        shelf: &ArchiveFolder,
+        index: u64,
+    ) -> Result<Arc<ArchivePart>, ArchiveError> {
+        let losses = || self.losses.lock().unwrap_or_else(PoisonError::into_inner);
+        losses().retain(|loss| loss.found_at.elapsed() < LOSS_LIFETIME);
+        if let Some(loss) = losses().iter().find(|loss| loss.records.contains(&index)) {
+            return Err(ArchiveError::Lost {
+                until: loss.records.end,
+                reason: loss.reason.clone(),
+            });
         }
+        let result = self.read_part(shelf, index);
+        if let Err(ArchiveError::Lost { until, reason }) = &result {
+            let (records, reason) = (index..*until, reason.clone());
+            let mut losses = losses();
+            losses.push_front(Loss { records, reason, found_at: Instant::now() });
+            losses.truncate(MAX_CACHED_LOSSES);
+        }
+        result
     }
+}
+
+fn unavailable(error: impl Display) -> ArchiveError {
+    ArchiveError::Unavailable(error.to_string())
 }
 
 impl Handle {

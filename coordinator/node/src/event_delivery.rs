@@ -12,9 +12,11 @@ use std::time::Duration;
 use tenon_backoff::Backoff;
 use tenon_consensus::Role;
 use tenon_engine::Time;
+use tenon_fault::codes;
 use tenon_replica::command::Command;
 use tenon_replica::replica::Meta;
 use tenon_replica::wall_clock::now;
+use tenon_service::blocking;
 use tenon_sinks::Step;
 use tokio::time::Instant;
 
@@ -149,8 +151,15 @@ async fn read_events(member: &MemberNode, receiver: &mut impl EventReceiver, fro
         return receiver.skip_deleted_records(first);
     }
     let events = member.state.events();
-    let read = tokio::task::spawn_blocking(move || events.read(from, BATCH_BYTES)).await;
+    let source = events.clone();
+    let read = tokio::task::spawn_blocking(move || source.read(from, BATCH_BYTES)).await;
     let taken = match read {
+        Ok(Err(error)) if error.code() == codes::GONE_EVENTS => {
+            match blocking(move || events.find_gap(from)).await {
+                Ok(Some(gap)) => return receiver.skip_deleted_records(gap.end),
+                _ => Err(error.to_string()),
+            }
+        }
         Ok(Ok(records)) => match records.last() {
             Some((last, _)) => {
                 let next = last + 1;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
+use std::path::Path;
 use std::sync::OnceLock;
 use std::time::Duration;
 
@@ -107,10 +108,14 @@ async fn line(node: &TestNode, run: &str, number: usize) -> Result<String, (u16,
 
 /// Returns whether the oldest events were deleted from the disk.
 fn are_old_events_deleted(node: &TestNode) -> bool {
+    *oldest_file(node) > *"00000000000000001000"
+}
+
+/// Returns the name of the oldest file of the event log, which is the index of its first record.
+fn oldest_file(node: &TestNode) -> String {
     let files = fs::read_dir(node.dir.path().join("events")).unwrap();
     let names = files.map(|file| file.unwrap().file_name().into_string().unwrap());
-    let oldest = names.filter(|name| name.ends_with(".log")).min().unwrap();
-    *oldest > *"00000000000000001000"
+    names.filter(|name| name.ends_with(".log")).min().unwrap()
 }
 
 /// Executes a run whose output fills more than two parts of the archive.
@@ -168,12 +173,71 @@ async fn archived_events_can_be_read() {
     wait_until("a leader", async || (node.get("/readyz").await.status == 200).then_some(())).await;
     let refused = line(node, &run, 7).await.unwrap_err();
     assert_eq!(refused, (503, "unavailable/archive".to_owned()));
+    // An empty mount point does not mean that the events are lost.
+    fs::create_dir(&shelf).unwrap();
+    assert_eq!(read_stream(node, "/v1/events").await.1["code"], "unavailable/archive");
+    fs::remove_dir(&shelf).unwrap();
     assert_eq!(node.get("/v1/cluster").await.status, 200);
     let other = node.submit().await;
     node.post(&format!("/v1/runs/{other}/cancel"), json!({})).await;
     node.wait_for_run_status(&other, "cancelled").await;
     fs::rename(&away, &shelf).unwrap();
     assert_eq!(line(node, &run, 7).await, Ok("line 7".to_owned()));
+    stop(&mut nodes).await;
+}
+
+/// Restarts a node whose oldest events are only in the archive, after `change` has changed the
+/// object of the part `number`.
+async fn restart_with_changed_part(node: &mut TestNode, number: u64, change: fn(&Path)) {
+    node.stop().await;
+    let shelf = fs::read_dir(node.dir.path().join("shelf/events")).unwrap().next().unwrap();
+    change(&shelf.unwrap().path().join(format!("{number:016}")));
+    node.restart().await;
+    wait_until("a leader", async || (node.get("/readyz").await.status == 200).then_some(())).await;
+}
+
+/// Returns the sequence numbers in an event stream, and the error with which it has ended.
+async fn read_stream(node: &TestNode, path: &str) -> (Vec<u64>, Value) {
+    let response = node.get(path).await;
+    let lines: Vec<Value> =
+        response.text().lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    let error = lines.last().map_or(Value::Null, |last| last["error"].clone());
+    (lines.iter().filter_map(|line| line["seq"].as_u64()).collect(), error)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn events_continue_after_objects_that_the_archive_has_lost() {
+    let mut nodes = cluster_with(1, short_intervals).await;
+    let node = &mut nodes[0];
+    let mut agent = TestAgent::dial(&node.url, hello("a1", "x")).await.unwrap();
+    let run = execute_run_on(node, &mut agent).await;
+    wait_until("two parts to leave the disk", async || {
+        (*oldest_file(node) > *"00000000000000001500").then_some(())
+    })
+    .await;
+    drop(agent);
+    let (all, _) = read_stream(node, "/v1/events?kind=step-log").await;
+
+    // A stream stops at a damaged object, and says where it continues.
+    restart_with_changed_part(node, 1, |part| fs::write(part, "damaged").unwrap()).await;
+    let (before, error) = read_stream(node, "/v1/events?kind=step-log").await;
+    assert_eq!(error["code"], "gone/events", "{error}");
+    assert!(before.len() > 1000 && all.starts_with(&before), "{before:?}");
+    let next = error["nextSince"].as_u64().unwrap();
+    let rest = format!("/v1/events?kind=step-log&since={next}");
+    let after: Vec<u64> = all.iter().copied().filter(|seq| *seq > next).collect();
+    assert_eq!(read_stream(node, &rest).await, (after.clone(), Value::Null));
+    let inside = node.get(&format!("/v1/events?since={}", next - 1)).await;
+    assert_eq!(inside.fault(), (410, "gone/events".to_owned()));
+    assert!(inside.text().contains(&format!("since={next}")), "{inside:?}");
+
+    // A new consumer starts after an expired object, but the readers of its run get an error.
+    restart_with_changed_part(node, 0, |part| fs::remove_file(part).unwrap()).await;
+    assert_eq!(read_stream(node, "/v1/events?kind=step-log").await, (after.clone(), Value::Null));
+    assert_eq!(read_stream(node, &rest).await, (after, Value::Null));
+    assert_eq!(line(node, &run, 7).await, Err((410, "gone/events".to_owned())));
+    let (_, error) = read_stream(node, &format!("/v1/runs/{run}/events")).await;
+    assert_eq!(error["code"], "gone/events", "{error}");
     stop(&mut nodes).await;
 }
 

@@ -15,6 +15,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+/// The folder of the object store that contains all shelves.
+pub const FOLDER: &str = "events";
 /// Number of event log records in each archived part.
 pub const RECORDS: u64 = 1024;
 /// The size in bytes after which the records of a part continue in another segment.
@@ -38,9 +40,26 @@ pub struct ArchiveFolder {
 
 /// Blocking read access to the archived parts of the event log.
 pub trait Archive: Send + Sync {
-    /// Returns the part or segment that holds the record `index` in a folder of the archive. If it is
-    /// missing or damaged, returns a description of the error.
-    fn part_containing(&self, shelf: &str, index: u64) -> Result<Arc<ArchivePart>, String>;
+    /// Returns the part or segment that holds the record `index` in a folder of the archive.
+    fn part_containing(
+        &self,
+        shelf: &ArchiveFolder,
+        index: u64,
+    ) -> Result<Arc<ArchivePart>, ArchiveError>;
+}
+
+/// The reason why a record cannot be read from the archive.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ArchiveError {
+    /// The object store has failed. The record may still exist.
+    Unavailable(String),
+    /// The object store works, but the object with the record is missing or damaged.
+    Lost {
+        /// The index of the next record that may exist.
+        until: u64,
+        /// A description that names the object.
+        reason: String,
+    },
 }
 
 /// A part of the event log in the archive, or a segment of it, which consists of consecutive records.
@@ -54,7 +73,7 @@ pub struct ArchivePart {
 
 /// Returns the name of the object in which an archived part is stored.
 pub fn name(shelf: &str, number: u64) -> String {
-    format!("events/{shelf}/{number:016}")
+    format!("{FOLDER}/{shelf}/{number:016}")
 }
 
 /// Returns the name of the object that lists the segments of the part named `part`. It contains a JSON

@@ -4,6 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::codes;
+use crate::event_log::Gap;
 
 /// A result with the error type of this crate.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -72,6 +73,9 @@ pub enum Error {
     /// Events that should be in the archive could not be read. The value describes the error.
     #[error("cannot read events from the archive: {0}")]
     Archive(String),
+    /// The archive has lost the requested records.
+    #[error("archived events have expired or are damaged: {}", .0.reason)]
+    Gap(Gap),
     /// A request to the coordinator has failed.
     #[error(transparent)]
     Request(#[from] crate::coordinator::RequestError),
@@ -98,6 +102,7 @@ impl Error {
             Error::Forgotten(_) => codes::STATE_FORGOTTEN,
             Error::Record(_) => codes::STATE_DAMAGED,
             Error::Archive(_) => codes::UNAVAILABLE_ARCHIVE,
+            Error::Gap(_) => codes::GONE_EVENTS,
             Error::Request(error) => error.code(),
             Error::History(error) => error.code(),
             Error::Stopped => codes::COORDINATOR_STOPPED,

@@ -29,6 +29,7 @@ use tokio::sync::watch;
 use crate::archive::ArchiveFolder;
 use crate::error::{Error, Result};
 use crate::pack::pack;
+pub use archived::Gap;
 pub use compaction::Compactor;
 pub use removed::{hide_removed_output, is_removed};
 
@@ -384,7 +385,25 @@ impl EventLogReader {
     /// least one record if there is any. The result is empty if the records were deleted.
     ///
     /// This method can block, because it reads files or requests older records from the archive.
+    /// It fails with [`Error::Gap`] if the archive has lost the record `from`.
     pub fn read(&self, from: u64, max_bytes: usize) -> Result<Vec<(u64, Arc<[u8]>)>> {
+        match self.read_stored(from, max_bytes) {
+            Err(Error::Gap(gap)) => {
+                let last_seq = self.seq_before(gap.end)?;
+                Err(Error::Gap(Gap { last_seq, ..gap }))
+            }
+            records => records,
+        }
+    }
+
+    /// Returns the sequence number before that of the first existing event from the index `from` on,
+    /// or `None` if there is no such event. Can block like [`EventLogReader::read`].
+    pub fn seq_before(&self, from: u64) -> Result<Option<u64>> {
+        let next = self.first_seq_from(from, self.visible() + 1)?;
+        Ok(next.map(|(_, seq)| seq.saturating_sub(1)))
+    }
+
+    fn read_stored(&self, from: u64, max_bytes: usize) -> Result<Vec<(u64, Arc<[u8]>)>> {
         let visible = self.visible();
         if let Some(records) = self.read_tail(from, visible, max_bytes) {
             return Ok(records);
@@ -449,11 +468,18 @@ impl EventLogReader {
     }
 
     /// Returns the record index and the sequence number (`seq`) of the first event between the
-    /// indexes `from` and `until`.
+    /// indexes `from` and `until`. Skips records that the archive has lost.
     fn first_seq_from(&self, from: u64, until: u64) -> Result<Option<(u64, u64)>> {
         let (mut at, mut bytes) = (from, 1);
         while at < until {
-            for (index, record) in self.read(at, bytes)? {
+            let records = match self.read_stored(at, bytes) {
+                Err(Error::Gap(gap)) => {
+                    at = gap.end;
+                    continue;
+                }
+                records => records?,
+            };
+            for (index, record) in records {
                 if is_event(&record) {
                     return seq_of(&record).map(|seq| Some((index, seq)));
                 }
@@ -470,7 +496,11 @@ impl EventLogReader {
         let mut at = index;
         while at > self.first_index() {
             at -= 1;
-            match self.read(at, 1)?.first() {
+            let records = match self.read_stored(at, 1) {
+                Err(Error::Gap(_)) => return Ok(None),
+                records => records?,
+            };
+            match records.first() {
                 Some((_, record)) if is_event(record) => return Ok(Some(at)),
                 // The previous record belongs to a removed run, and has no lines to return.
                 Some((_, record)) if is_removed(record) => return Ok(None),

@@ -33,6 +33,7 @@ impl From<Error> for Fault {
             Error::Request(error) => error.into(),
             Error::Archive(_) => Fault::new(error.code(), error.to_string())
                 .hint("check the connection to the object store; newer events are still available"),
+            Error::Gap(ref gap) => Fault::events_gone(error.to_string(), gap.last_seq),
             error => Fault::new(codes::INTERNAL_FAULT, error.to_string()),
         }
     }

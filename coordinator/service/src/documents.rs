@@ -43,7 +43,13 @@ pub fn objects_of(record: &RunRecord) -> Result<u64> {
 pub fn document(events: &EventLogReader, at: u64, kind: DocumentKind) -> Result<Vec<u8>> {
     let gone =
         || Fault::new(codes::GONE_HISTORY, "the documents of the run were deleted from this node");
-    let records = events.read(at, 1)?;
+    let records = events.read(at, 1).map_err(|error| match error {
+        tenon_replica::Error::Gap(gap) => {
+            let message = format!("the archive has lost the documents of the run: {}", gap.reason);
+            Fault::new(codes::GONE_HISTORY, message)
+        }
+        error => error.into(),
+    })?;
     let found = records.first().filter(|(index, record)| *index == at && !is_removed(record));
     let (_, record) = found.ok_or_else(gone)?;
     match Record::parse(record).map_err(Fault::internal)? {

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use tenon_engine::RunId;
 use tenon_fault::Result;
-use tenon_replica::event_log::{EventLogReader, hide_removed_output};
+use tenon_replica::Error;
+use tenon_replica::event_log::{EventLogReader, Gap, hide_removed_output};
 use tenon_replica::replica::RunIndex;
 use tokio::sync::watch;
 
@@ -64,6 +65,24 @@ impl EventSource {
         let mut records = reader.read(from, max_bytes)?;
         hide_removed_output(&mut records, index)?;
         Ok(records)
+    }
+
+    /// Returns the gap that contains the record `index`, if the archive has lost this record. Blocks
+    /// the thread.
+    pub fn find_gap(&self, index: u64) -> Result<Option<Gap>> {
+        let Log::Stored { reader, .. } = &self.0 else { return Ok(None) };
+        match reader.read(index, 1) {
+            Ok(_) => Ok(None),
+            Err(Error::Gap(gap)) => Ok(Some(gap)),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Returns the sequence number before that of the oldest existing event, or `None` if there are
+    /// no events. Blocks the thread.
+    pub fn seq_before_oldest(&self) -> Result<Option<u64>> {
+        let Log::Stored { reader, .. } = &self.0 else { return Ok(None) };
+        Ok(reader.seq_before(reader.first_index())?)
     }
 
     /// Returns the record index from which to read all events after the sequence number `seq`.

@@ -63,8 +63,9 @@ fn print_details(runs: &dyn RunSource, run: &Run) -> Result<(), Failure> {
         Options { quiet: true, uses_stored_secrets, ..Options::new(terminal::stdout_style()) };
     let query = EventQuery { reader: EventRecipient::Summary, ..EventQuery::of(run) };
     let mut summary = Vec::new();
-    runs.events(&query)?.show(&mut Screen::new(options, StaticTerminal), &mut summary)?;
+    // The head is still known if the archive has lost the events.
     terminal::print(&head)?;
+    runs.events(&query)?.show(&mut Screen::new(options, StaticTerminal), &mut summary)?;
     terminal::print_events(&summary)?;
     terminal::print(&(TaskHistory::load(runs, run)?.format_caches() + &usage))?;
     runs.report_changes(run)

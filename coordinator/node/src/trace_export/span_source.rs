@@ -118,7 +118,13 @@ pub(crate) fn replay_run(
         let mut next = first;
         while next < end {
             let max_bytes = (end - next).saturating_mul(RECORD_BYTES).min(MAX_READ_BYTES);
-            let records = log.read(next, max_bytes as usize)?;
+            let records = match log.read(next, max_bytes as usize) {
+                Err(fault) if fault.code() == tenon_fault::codes::GONE_EVENTS => {
+                    next = log.find_gap(next)?.ok_or(fault)?.end;
+                    continue;
+                }
+                records => records?,
+            };
             let Some((last_read, _)) = records.last() else { break };
             next = last_read + 1;
             let in_range = records.iter().take_while(|(index, _)| *index < end);

@@ -4,11 +4,22 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use super::EventLogReader;
 use super::removed::is_removed;
-use crate::archive::{Archive, ArchiveFolder, RECORDS};
+use crate::archive::{Archive, ArchiveError, ArchiveFolder, RECORDS};
 use crate::error::{Error, Result};
 
 /// Number of bytes of the event log that are compared with the archive at a time.
 const COMPARISON_BYTES: usize = 1 << 20;
+
+/// Consecutive records whose objects in the archive are missing or damaged.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Gap {
+    /// The index of the first record after the gap.
+    pub end: u64,
+    /// The sequence number before that of the next existing event, or `None` if no event follows.
+    pub last_seq: Option<u64>,
+    /// A description that names the first lost object.
+    pub reason: String,
+}
 
 /// Access to the event log records in the archive, which are older than those on the disk.
 #[derive(Clone, Default)]
@@ -41,11 +52,11 @@ impl ArchivedRecords {
 
     /// Reads archived records starting at index `from`, without crossing into the next archive
     /// part or segment. The result is empty if that record is not archived.
-    fn read(&self, from: u64, max_bytes: usize) -> Result<Vec<(u64, Arc<[u8]>)>> {
+    fn read(&self, from: u64, max_bytes: usize) -> Result<Vec<(u64, Arc<[u8]>)>, ArchiveError> {
         let Some(archive) = self.archive.get() else { return Ok(Vec::new()) };
         let shelf = lock(&self.shelves).iter().find(|shelf| from < shelf.until).cloned();
         let Some(shelf) = shelf else { return Ok(Vec::new()) };
-        let part = archive.part_containing(&shelf.name, from).map_err(Error::Archive)?;
+        let part = archive.part_containing(&shelf, from)?;
         let Some(skip) = from.checked_sub(part.first) else { return Ok(Vec::new()) };
         let mut bytes = 0;
         let mut records = Vec::new();
@@ -73,12 +84,21 @@ impl EventLogReader {
         self.shelved.until()
     }
 
+    /// Reads archived records. The `last_seq` of a gap is not set, because finding it needs further
+    /// reads.
     pub(super) fn read_shelved(
         &self,
         from: u64,
         max_bytes: usize,
     ) -> Result<Vec<(u64, Arc<[u8]>)>> {
-        self.shelved.read(from, max_bytes)
+        self.shelved.read(from, max_bytes).map_err(|error| match error {
+            ArchiveError::Unavailable(reason) => Error::Archive(reason),
+            ArchiveError::Lost { until, reason } => {
+                // The disk may still have the later records of the lost object.
+                let end = until.min(self.journal.first_index()).max(from + 1);
+                Error::Gap(Gap { end, last_seq: None, reason })
+            }
+        })
     }
 
     /// Compares event log records on the disk with their copies in the archive, to verify that they
@@ -177,10 +197,15 @@ mod tests {
     struct MemoryArchive(Mutex<Vec<ArchivePart>>);
 
     impl Archive for MemoryArchive {
-        fn part_containing(&self, _: &str, index: u64) -> Result<Arc<ArchivePart>, String> {
+        fn part_containing(
+            &self,
+            _: &ArchiveFolder,
+            index: u64,
+        ) -> Result<Arc<ArchivePart>, ArchiveError> {
             let number = index / RECORDS;
             let part = lock(&self.0).get(usize::try_from(number).unwrap()).cloned();
-            part.map(Arc::new).ok_or_else(|| format!("there is no part {number}"))
+            let (until, reason) = ((number + 1) * RECORDS, format!("there is no part {number}"));
+            part.map(Arc::new).ok_or(ArchiveError::Lost { until, reason })
         }
     }
 

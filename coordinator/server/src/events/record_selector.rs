@@ -122,14 +122,17 @@ fn read_size(first: u64, last: u64) -> usize {
 }
 
 /// Reads about [`BATCH_BYTES`] of event log records from the start of the given ranges. Stops at
-/// the first deleted record.
+/// the first record that is deleted or unreadable, and fails only if it has read no record before.
 pub fn read_records(source: &EventSource, ranges: &[(u64, u64)]) -> Result<Vec<(u64, Arc<[u8]>)>> {
     let mut records = Vec::new();
     let mut bytes = 0;
     for (first, last) in ranges {
         let mut next = *first;
         while next <= *last {
-            let found = source.read(next, read_size(next, *last))?;
+            let found = match source.read(next, read_size(next, *last)) {
+                Err(_) if !records.is_empty() => return Ok(records),
+                found => found?,
+            };
             if found.first().is_none_or(|(index, _)| *index != next) {
                 return Ok(records);
             }

@@ -124,7 +124,11 @@ impl<B: EventBuffer> Subscription<B> {
                 if let Some(run) = run {
                     node.get_run(run)?.ok_or_else(|| Fault::no_such_run(run))?;
                 }
-                find_start(&source, since)
+                let next = find_start(&source, since)?;
+                if run.is_none() && since > 0 {
+                    check_next_event(&source, since, next)?;
+                }
+                Ok(next)
             })
             .await?
         };
@@ -315,11 +319,25 @@ impl<B: EventBuffer> Cursor<B> {
             self.has_ended = self.run_is_over(visible)? || !self.filter.follow;
             return Ok(None);
         };
-        let records = read_records(&self.source, &ranges)?;
+        let records = match read_records(&self.source, &ranges) {
+            Err(fault) if fault.code() == codes::GONE_EVENTS && self.may_skip(&fault) => {
+                self.next = self.source.find_gap(*first)?.map_or(*first, |gap| gap.end);
+                return Ok(Some(Vec::new()));
+            }
+            records => records?,
+        };
         match records.first() {
             Some((index, _)) if index == first => Ok(Some(records)),
-            _ => Err(events_deleted_error(self.filter.since.max(self.seq))),
+            _ => Err(events_deleted_error(self.seq, self.source.seq_before_oldest()?)),
         }
+    }
+
+    /// Returns whether the stream continues after records that the archive has lost. It does if the
+    /// client's position is already after them, or if the client has asked for the cluster's oldest
+    /// existing event.
+    fn may_skip(&self, gone: &Fault) -> bool {
+        let starts_at_oldest = self.seq == 0 && self.filter.run.is_none();
+        starts_at_oldest || gone.0.next_since.is_some_and(|last_lost| last_lost <= self.seq)
     }
 
     /// Returns the next index ranges up to `visible` whose records may match the filter.
@@ -405,9 +423,8 @@ fn not_ready_error(why: &str) -> Fault {
     .hint("continue at another coordinator, after the last seq that you have received")
 }
 
-fn events_deleted_error(since: u64) -> Fault {
-    Fault::new(codes::GONE_EVENTS, format!("some events after seq {since} were deleted"))
-        .hint("start at the oldest existing event with since=0")
+fn events_deleted_error(since: u64, last_deleted: Option<u64>) -> Fault {
+    Fault::events_gone(format!("some events after seq {since} were deleted"), last_deleted)
 }
 
 /// Returns the `seq` of the newest event, or 0 if there are no events. Blocks the thread.
@@ -417,15 +434,40 @@ pub fn newest_seq(source: &EventSource) -> Result<u64> {
         let records = source.read(at, 1)?;
         let record = records.first().filter(|(index, _)| *index == at);
         if let Some((_, record)) = record
-            && let Some(header) = event_header(record)?
+            && let Some(seq) = last_seq_of(record)?
         {
-            let head: EventHeader<'_> = serde_json::from_slice(header).map_err(Fault::internal)?;
-            let stored = StoredEvent::new(record.to_vec()).map_err(Fault::internal)?;
-            return Ok(head.seq + stored.numbers().map_err(Fault::internal)?.max(1) - 1);
+            return Ok(seq);
         }
         at -= 1;
     }
     Ok(0)
+}
+
+/// Returns the `seq` of the last event in a record, or `None` if the record is not an event.
+fn last_seq_of(record: &[u8]) -> Result<Option<u64>> {
+    let Some(header) = event_header(record)? else { return Ok(None) };
+    let head: EventHeader<'_> = serde_json::from_slice(header).map_err(Fault::internal)?;
+    let stored = StoredEvent::new(record.to_vec()).map_err(Fault::internal)?;
+    Ok(Some(head.seq + stored.numbers().map_err(Fault::internal)?.max(1) - 1))
+}
+
+/// Fails if the archive has lost the first event after `since`, so that the client gets an error
+/// response instead of an empty stream. The search starts at the index `next`.
+fn check_next_event(source: &EventSource, since: u64, mut next: u64) -> Result<()> {
+    loop {
+        let records = match source.read(next, BATCH_BYTES) {
+            Err(fault) if fault.0.next_since.is_some_and(|last_lost| last_lost <= since) => break,
+            records => records?,
+        };
+        let Some((last, _)) = records.last() else { break };
+        next = last + 1;
+        for (_, record) in &records {
+            if last_seq_of(record)?.is_some_and(|seq| seq > since) {
+                return Ok(());
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Returns the index of the event log record from which to read all events after the sequence
@@ -439,23 +481,9 @@ fn find_start(source: &EventSource, since: u64) -> Result<u64> {
     if next > first || first <= 1 {
         return Ok(next);
     }
-    // Events were deleted if the oldest remaining event has a higher number than `since + 1`.
-    let mut at = first;
-    loop {
-        let records = source.read(at, BATCH_BYTES)?;
-        let Some((last, _)) = records.last() else { return Ok(next) };
-        at = last + 1;
-        for (_, record) in &records {
-            if let Some(header) = event_header(record)? {
-                let head: EventHeader<'_> =
-                    serde_json::from_slice(header).map_err(Fault::internal)?;
-                return if head.seq > since + 1 {
-                    Err(events_deleted_error(since))
-                } else {
-                    Ok(next)
-                };
-            }
-        }
+    match source.seq_before_oldest()? {
+        Some(last) if last > since => Err(events_deleted_error(since, Some(last))),
+        _ => Ok(next),
     }
 }
 

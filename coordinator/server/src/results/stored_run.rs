@@ -51,7 +51,7 @@ impl StoredRun {
     pub fn measure(&mut self, node: &Handle, run: RunId, until: Instant) -> Result<()> {
         match measure_output(node, run, until) {
             Ok(printed) => self.past.printed = printed.unwrap_or_default(),
-            Err(fault) if fault.code() == codes::GONE_HISTORY => {}
+            Err(fault) if matches!(fault.code(), codes::GONE_HISTORY | codes::GONE_EVENTS) => {}
             Err(fault) => return Err(fault),
         }
         Ok(())
