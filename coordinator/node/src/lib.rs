@@ -15,6 +15,7 @@ pub mod audit;
 pub mod backup;
 mod blobs;
 mod cached_tasks;
+mod catch_up;
 mod child_runs;
 pub mod chunks;
 mod claims;

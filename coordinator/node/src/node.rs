@@ -100,6 +100,7 @@ pub(crate) struct Shared {
     pub(crate) certificate: RwLock<Option<SharedIdentity>>,
     /// The audit log of this node.
     pub(crate) audit: OnceLock<Audit>,
+    pub(crate) credentials_barrier: crate::catch_up::SharedBarrier,
     /// The empty set of accepted tokens, certificates and roles, used while the node belongs to no
     /// cluster.
     pub(crate) empty_trust: TrustView,
@@ -216,6 +217,7 @@ impl Node {
             reference_settings: OnceLock::new(),
             sends_spans: AtomicBool::new(false),
             warned_of_lost_data: Once::new(),
+            credentials_barrier: crate::catch_up::SharedBarrier::default(),
             options,
         });
         if let Some(identity) = identity {

@@ -1,6 +1,7 @@
 //! Tests of a cluster with authentication: creation, joining, permissions and attacks, over real
 //! connections.
 
+mod catch_up;
 mod pools;
 
 use tempfile::TempDir;

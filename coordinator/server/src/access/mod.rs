@@ -56,7 +56,6 @@ use super::audit::{CalledMethod, describe_call, outcome_of};
 use super::fault::to_status;
 use super::http::{fault_response, is_public_path, open_route};
 use super::kubernetes;
-use super::pools::wait_for_pool_certificate;
 use crate::identity::session;
 use clients::Client;
 use failed_logins::is_failed_login;
@@ -132,18 +131,16 @@ pub async fn authorize(
     if let Some(refusal) = reverse_proxy::refuse_downgraded_grpc(&request) {
         return track(refusal);
     }
-    if let Err(fault) = wait_for_pool_certificate(&authorization.node, connection.as_ref()).await {
-        return track(to_status(fault).into_http());
-    }
+    let credential = authorization.secured.then(|| Credential::of(&request, connection.as_ref()));
+    let identity = match credential {
+        Some(credential) => authorization.identify(&credential).await,
+        None => Ok(CallerIdentity::AuthDisabled),
+    };
     let trust = authorization.node.trust();
     let proxies = &authorization.proxies;
     let from =
         connection.as_ref().map(|connection| proxies.client_address(connection, request.headers()));
     let endorsement = proxies.endorsement_for(&request);
-    let identity = match authorization.secured {
-        true => identify(&request, connection.as_ref(), &trust.borrow(), authorization.has_sign_in),
-        false => Ok(CallerIdentity::AuthDisabled),
-    };
     let caller = match identity {
         Ok(identity) => Caller::new(identity, from),
         Err(RejectedCredential { name, fault }) => Caller::rejected(fault, &name, from),
@@ -221,6 +218,26 @@ pub async fn authorize(
 }
 
 impl Authorization {
+    /// Identifies the client. Only a coordinator whose state is current rejects a credential, because
+    /// another one may have issued it a moment ago.
+    async fn identify(
+        &self,
+        credential: &Credential<'_>,
+    ) -> Result<CallerIdentity, RejectedCredential> {
+        let check = || {
+            let trust = self.node.trust().borrow().clone();
+            identify(credential, &trust, self.has_sign_in)
+        };
+        let rejected = match check() {
+            Ok(identity) => return Ok(identity),
+            Err(rejected) => rejected,
+        };
+        match self.node.catch_up_with_credentials().await {
+            Ok(()) => check(),
+            Err(fault) => Err(RejectedCredential { fault, ..rejected }),
+        }
+    }
+
     /// Executes a permitted request within the budget of its sender. `open_method` is the API method
     /// if the request needs no credentials.
     async fn serve(
@@ -280,27 +297,44 @@ struct RejectedCredential {
     fault: Fault,
 }
 
-/// Identifies the client by its token, falling back to its certificate.
+/// The proof of identity that a client has sent.
+enum Credential<'a> {
+    /// An API token, or `None` if it is malformed.
+    Token(Option<Token>),
+    /// The request has no token, but its connection may have a certificate.
+    Connection(Option<&'a ConnectionInfo>),
+}
+
+impl<'a> Credential<'a> {
+    fn of(request: &Request, connection: Option<&'a ConnectionInfo>) -> Credential<'a> {
+        let kept = || session::cookie_token(request.headers()).map(Some);
+        let parse = |text: String| Token::parse(TokenKind::Api, &text).ok();
+        match shown_token(request).or_else(kept) {
+            Some(shown) => Credential::Token(shown.and_then(parse)),
+            None => Credential::Connection(connection),
+        }
+    }
+}
+
+/// Identifies the client by its token or its certificate.
 fn identify(
-    request: &Request,
-    connection: Option<&ConnectionInfo>,
+    credential: &Credential<'_>,
     trust: &Trust,
     has_sign_in: bool,
 ) -> Result<CallerIdentity, RejectedCredential> {
     let now = now();
-    let kept = || session::cookie_token(request.headers()).map(Some);
-    if let Some(shown) = shown_token(request).or_else(kept) {
-        let token = shown.and_then(|text| Token::parse(TokenKind::Api, &text).ok());
-        let Some(token) = token else {
+    let connection = match credential {
+        Credential::Token(Some(token)) => return authenticate_token(token, trust, has_sign_in),
+        Credential::Token(None) => {
             let fault = Fault::new(
                 codes::UNAUTHENTICATED_TOKEN,
                 "invalid token: it does not have the format of an API token",
             )
             .hint("send the complete token in the header `Authorization: Bearer TOKEN`");
             return Ok(CallerIdentity::Unauthenticated(fault));
-        };
-        return authenticate_token(token, trust, has_sign_in);
-    }
+        }
+        Credential::Connection(connection) => *connection,
+    };
     let Some(certificate) = connection.and_then(|connection| connection.certificate.as_ref())
     else {
         let hint = if has_sign_in {
@@ -342,7 +376,7 @@ fn identify(
 
 /// Returns the user to whom a token belongs. Fails if the token is unknown, revoked or expired.
 fn authenticate_token(
-    token: Token,
+    token: &Token,
     trust: &Trust,
     has_sign_in: bool,
 ) -> Result<CallerIdentity, RejectedCredential> {
@@ -358,7 +392,7 @@ fn authenticate_token(
         let fault = Fault::new(codes::UNAUTHENTICATED_TOKEN, format!("token {} {why}", token.id));
         RejectedCredential { name: format!("{name} (token {})", token.id), fault: fault.hint(hint) }
     };
-    let Some(known) = trust.api_token(&token) else {
+    let Some(known) = trust.api_token(token) else {
         return Err(reject("unknown", "is unknown: it was revoked, or belongs to another cluster"));
     };
     let owner = trust.owner_of(known);
@@ -366,7 +400,7 @@ fn authenticate_token(
     match trust.current_grants(known, now) {
         Some(grants) => {
             let is_emergency_admin = has_sign_in && known.is_emergency_admin();
-            Ok(CallerIdentity::User { id: token.id, name, grants, is_emergency_admin })
+            Ok(CallerIdentity::User { id: token.id.clone(), name, grants, is_emergency_admin })
         }
         None if known.is_expired(now) => Err(reject(&name, "has expired")),
         None if owner.is_some_and(|person| !person.is_active(now)) => {

@@ -43,12 +43,12 @@ impl Api {
         let token = Token::parse(TokenKind::Join, &request.token)?;
         let hash = token.secret.hash();
         context.caller.add_audit_detail(format!("join token {}", token.id));
+        self.before_deadline(&context, self.node.catch_up_with_credentials()).await?;
         let authority = self.node.authority()?;
         if let Some(joined) = self.join_pool(&token, &request, &context).await? {
             return Ok(joined);
         }
         // Anybody can send this request, so a wrong token must not reach the Raft log.
-        self.before_deadline(&context, self.node.read_barrier(context.deadline)).await?;
         let trust = self.node.trust().borrow().clone();
         if !trust.join_tokens.get(&token.id).is_some_and(|known| known.hash.is(&hash)) {
             return Err(tenon_trust::ChangeError::UnknownToken.into());

@@ -1,19 +1,16 @@
 //! Admits agents to pools, and enforces the limits of a pool token on its agents.
 
-use std::time::Duration;
-
 use sha2::{Digest, Sha256};
 use tenon_fault::{Fault, Result, codes};
-use tenon_node::{Handle, add_seconds};
+use tenon_node::add_seconds;
 use tenon_proto::agent::v1::Hello;
 use tenon_proto::control::v1::{JoinRequest, JoinResponse};
 use tenon_trust::{
     Authority, Certificate, Change, ChangeError, POOL_LABEL, PoolChange, PoolJoin, PoolLimits,
     PoolToken, Subject, Token, is_pool_serial,
 };
-use tokio::time::Instant;
 
-use crate::access::{Caller, CallerIdentity, ConnectionInfo, now};
+use crate::access::{Caller, CallerIdentity, now};
 use crate::api::{Api, RequestContext};
 
 /// The labels that describe the machine of an agent. A pool agent may set only these labels itself.
@@ -23,36 +20,16 @@ const MACHINE_LABELS: [&str; 4] = [
     "tenon.dev/cluster-files",
     "tenon.dev/cluster-verdicts",
 ];
-/// The time that a coordinator gets to catch up with the leader before it checks a certificate.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(4);
-
-/// Catches up with the leader if a connection has a pool certificate that this coordinator does not
-/// know. Otherwise, an agent that has just joined through another coordinator would be rejected.
-pub async fn wait_for_pool_certificate(
-    node: &Handle,
-    connection: Option<&ConnectionInfo>,
-) -> Result<()> {
-    let Some(Ok(certificate)) = connection.and_then(|it| it.certificate.as_ref()) else {
-        return Ok(());
-    };
-    let Certificate { subject, serial, .. } = &**certificate;
-    if !is_pool_serial(serial) || node.trust().borrow().is_certificate_valid(subject, serial) {
-        return Ok(());
-    }
-    node.read_barrier(Instant::now() + CATCH_UP_TIMEOUT).await
-}
 
 impl Api {
     /// Issues the first certificate to an agent that has sent a pool token. Returns `None` if the
-    /// token does not belong to a pool.
+    /// token does not belong to a pool. This coordinator must have caught up before.
     pub(crate) async fn join_pool(
         &self,
         token: &Token,
         request: &JoinRequest,
         context: &RequestContext,
     ) -> Result<Option<JoinResponse>> {
-        // The token may have been created through another coordinator a moment ago.
-        self.before_deadline(context, self.node.read_barrier(context.deadline)).await?;
         let trust = self.node.trust().borrow().clone();
         let Some(record) = trust.pools.authenticate(token) else { return Ok(None) };
         check_name(record, &request.agent)?;

@@ -18,7 +18,6 @@ use tenon_trust::{Change, PoolChange, PoolToken, Pools, SecretHash, Token, Token
 
 use crate::access::now;
 use crate::api::{Api, RequestContext};
-pub use admission::wait_for_pool_certificate;
 
 impl Api {
     /// Creates a reusable join token for a pool.
