@@ -22,8 +22,12 @@ x-agent: &agent
 services:
   c1:
     <<: *coordinator
-    command: [coordinator, --name, c1, --data-dir, /data, --bootstrap,
+    command: [coordinator, --name, c1, --data-dir, /data, --server, "https://c2:7070,https://c3:7070",
               --listen, "0.0.0.0:7070", --advertise, "https://c1:7070"]
+    # tokens.sh sets TENON_BOOTSTRAP=false, so that c1 creates no second cluster if its volume is lost.
+    environment:
+      TENON_COORDINATOR_BOOTSTRAP: "${TENON_BOOTSTRAP:-true}"
+      TENON_COORDINATOR_JOIN: "${TENON_JOIN_C1:-}"
     ports: ["127.0.0.1:7070:7070"]
     volumes: ["c1:/data"]
   c2:

@@ -22,6 +22,7 @@ token() {
 }
 echo "TENON_TOKEN=$admin"
 echo "TENON_IMAGE=${TENON_IMAGE:-tenon}"
+echo "TENON_BOOTSTRAP=false"
 for node in C2 C3; do
     echo "TENON_JOIN_$node=$(token --node)"
 done

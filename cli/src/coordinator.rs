@@ -27,7 +27,8 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use crate::cluster_init;
-use crate::options::node_options;
+use crate::lost_data::{check_address_is_unused, check_can_be_added};
+use crate::options::{advertised_url, node_options};
 use crate::owner::find_foreign_files;
 use crate::preflight::{check_complete, check_join};
 
@@ -73,6 +74,9 @@ pub fn coordinator(
         check_join(&data_dir, token)?;
     }
     let creates_cluster = args.bootstrap && is_new;
+    if is_new && !has_certificate && !joins_cluster && !creates_cluster {
+        check_can_be_added(args, &data_dir)?;
+    }
     let secured = is_secured || joins_cluster || args.tls;
     let listener = runtime.block_on(listen(args, secured || creates_cluster))?;
     let address = listener.local_addr().map_err(|error| cannot_listen(&args.listen, &error))?;
@@ -82,7 +86,11 @@ pub fn coordinator(
         return Err(Failure::new(Exit::Usage, message).hint("start it without --insecure"));
     }
     let sign_in = read_sign_in_config(args, secured)?;
-    let mut options = node_options(args, &data_dir, address, secured)?;
+    let url = advertised_url(args, address, secured)?;
+    if creates_cluster {
+        runtime.block_on(check_address_is_unused(args, &data_dir, &listener, &url))?;
+    }
+    let mut options = node_options(args, &data_dir, &url)?;
     let servers = server.map(|server| urls(&[server])).transpose()?;
     if joins_cluster {
         let servers = servers.as_deref().ok_or_else(|| needs_cluster("coordinator --join"))?;
@@ -102,7 +110,6 @@ pub fn coordinator(
         None => failure,
     };
     runtime.block_on(Node::check_for_copy(&options)).map_err(|it| explain(it.into()))?;
-    let url = options.url.clone();
     let git = GitState::default();
     let node = Node::start(options, Arc::new(git.clone()), runtime.handle().clone())
         .map_err(|it| explain(it.into()))?;
@@ -189,6 +196,7 @@ async fn serve_until_stopped(
         tasks.spawn(handle.clone().process_admin_resets());
     }
     tasks.spawn(handle.clone().measure_machine());
+    tasks.spawn(handle.clone().write_member_record());
     tasks.spawn(git.clone().process_repository_events());
     tasks.spawn(git.clone().process_listener_deliveries());
     tasks.spawn(git.clone().start_scheduled_runs());

@@ -5,6 +5,7 @@
 mod backups;
 mod cluster_init;
 mod coordinator;
+mod lost_data;
 mod options;
 mod owner;
 mod preflight;

@@ -13,22 +13,12 @@ use tenon_node::NodeOptions;
 use tenon_replica::coordinator::{LeaseTimes, PersistPoints};
 use tenon_replica::retention::Policy;
 
-/// Checks the arguments of `tenon coordinator`, and converts them to options. `address` is the
-/// address on which the coordinator listens.
-pub fn node_options(
+/// Returns the URL at which others reach the coordinator that listens on `address`.
+pub fn advertised_url(
     args: &CoordinatorArgs,
-    data_dir: &Path,
     address: SocketAddr,
     secured: bool,
-) -> Result<NodeOptions, Failure> {
-    if args.election_ms < 4 * args.heartbeat_ms {
-        let message = format!(
-            "--election-ms {} is less than four times --heartbeat-ms {}",
-            args.election_ms, args.heartbeat_ms
-        );
-        return Err(Failure::new(Exit::Usage, message)
-            .hint("otherwise a few lost heartbeats would cause the election of a new leader"));
-    }
+) -> Result<String, Failure> {
     let scheme = if secured { "https" } else { "http" };
     let url = match &args.advertise {
         Some(url) => urls(&[url])?.remove(0),
@@ -45,13 +35,30 @@ pub fn node_options(
         );
         return Err(Failure::new(Exit::Usage, message));
     }
+    Ok(url)
+}
+
+/// Checks the arguments of `tenon coordinator`, and converts them to options.
+pub fn node_options(
+    args: &CoordinatorArgs,
+    data_dir: &Path,
+    url: &str,
+) -> Result<NodeOptions, Failure> {
+    if args.election_ms < 4 * args.heartbeat_ms {
+        let message = format!(
+            "--election-ms {} is less than four times --heartbeat-ms {}",
+            args.election_ms, args.heartbeat_ms
+        );
+        return Err(Failure::new(Exit::Usage, message)
+            .hint("otherwise a few lost heartbeats would cause the election of a new leader"));
+    }
     let name = args.name.clone().unwrap_or_else(machine::name);
     let key = secrets_key::load_coordinator_key(args, data_dir)?;
     let tick = Duration::from_millis(args.heartbeat_ms) / 2;
     let ticks = usize::try_from(2 * args.election_ms / args.heartbeat_ms).unwrap_or(10);
     let mut persist = PersistPoints::default();
     persist.after_ms = args.persist_ms.unwrap_or(persist.after_ms);
-    let usual = NodeOptions::new(data_dir.to_owned(), &name, &url);
+    let usual = NodeOptions::new(data_dir.to_owned(), &name, url);
     let leases = LeaseTimes {
         lease_ms: args.lease_ms,
         margin_ms: args.lease_margin_ms,

@@ -20,8 +20,9 @@ use crate::backups::{format_missing, to_failure};
 use crate::owner::keep_owner;
 
 /// Entries that may already exist in a data directory when a backup is restored into it. These are
-/// the secrets key, the saved workspaces and ext4's `lost+found`.
-const FILES_KEPT_BY_RESTORE: [&str; 3] = ["secrets.key", "blobs", "lost+found"];
+/// the secrets key, the saved workspaces, ext4's `lost+found`, and the record of a refused start.
+const FILES_KEPT_BY_RESTORE: [&str; 4] =
+    ["secrets.key", "blobs", "lost+found", crate::lost_data::FORMER_MEMBER_FILE];
 /// How long `tenon cluster reset-admin` waits for a running coordinator to accept the new token.
 const RESET_TIMEOUT: Duration = Duration::from_secs(5);
 

@@ -1,6 +1,7 @@
 //! Tests of recovery from lost tokens, wrong keys and expired certificates.
 
 mod backups;
+mod lost_disks;
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};

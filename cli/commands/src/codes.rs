@@ -11,6 +11,7 @@ pub const CLONE_UNREADABLE: &str = "clone/unreadable"; // Git cannot read the cu
 pub const CONFIG_INVALID: &str = "config/invalid"; // A config file is invalid.
 pub const CONFIG_MISSING: &str = "config/missing"; // There is no `tenon.toml` to trust.
 pub const CONFIG_UNTRUSTED: &str = "config/untrusted"; // The project's `tenon.toml` has settings that need `tenon trust`.
+pub const CONFLICT_EMPTY_DATA_DIR: &str = "conflict/empty-data-dir"; // The coordinator has no data, and must not create a new cluster.
 pub const DENIED_CERTIFICATE_EXPIRED: &str = "denied/certificate-expired"; // The agent's certificate has expired, so it must join again.
 pub const DENIED_LOGIN: &str = "denied/login"; // The sign-in was rejected, or was not confirmed in time.
 pub const INVALID_AMBIGUOUS_CLUSTER: &str = "invalid/ambiguous-cluster"; // The saved logins do not show which cluster the command should use.

@@ -17,6 +17,7 @@ mod cluster;
 mod deadline;
 pub mod events;
 mod fault;
+mod former_members;
 mod grpc;
 mod http;
 mod identity;
@@ -66,6 +67,7 @@ use api::Api;
 use background_tasks::BackgroundTasks;
 use events::stream_limits::new_stream_shares;
 
+pub use former_members::listen_for_former_members;
 pub use http::{generate_openapi_document, routes};
 
 /// Limits and timeouts of the server.

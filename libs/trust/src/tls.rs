@@ -71,8 +71,22 @@ pub fn client(
         }
         None => builder.with_no_client_auth(),
     };
-    config.alpn_protocols = vec![b"h2".to_vec()];
+    let offers = if matches!(expect, ExpectedCoordinator::Node(_)) { MEMBER_OFFERS } else { 1 };
+    config.alpn_protocols = vec![b"h2".to_vec(); offers];
     Ok(config)
+}
+
+/// How often a coordinator lists HTTP/2 in its handshake with another member of its cluster.
+///
+/// A member that has lost its certificate cannot complete a handshake, so it can only recognise the
+/// others by their first message. A repeated protocol changes nothing for servers. Another protocol
+/// would look like a browser to earlier releases, and another server name would mislead proxies.
+const MEMBER_OFFERS: usize = 2;
+
+/// Returns whether a client claims to be a coordinator that expects a member of its cluster at this
+/// address. The claim is not authenticated.
+pub fn expects_member(hello: &rustls::server::ClientHello<'_>) -> bool {
+    hello.alpn().is_some_and(|offered| offered.eq([&b"h2"[..]; MEMBER_OFFERS]))
 }
 
 /// Creates the TLS configuration for a coordinator. The coordinator always sends its latest

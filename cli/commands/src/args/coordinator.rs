@@ -54,7 +54,8 @@ pub struct CoordinatorArgs {
     /// Create a new cluster with only this coordinator, unless it already belongs to a cluster
     ///
     /// If other machines can connect, or with --tls, the new cluster uses TLS, and clients need a
-    /// token. The first admin token is in the file admin.token in the data directory.
+    /// token. The first admin token is in the file admin.token in the data directory. The coordinator
+    /// refuses if other coordinators or the object store show that its address belongs to a cluster.
     #[arg(long)]
     pub bootstrap: bool,
 
