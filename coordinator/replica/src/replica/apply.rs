@@ -59,7 +59,9 @@ impl Replica {
         self.advance_applied_index(index, term, data.len());
         if !self.noted.is_empty() {
             self.meta.changed = index;
-            self.changes.note(index, self.noted.drain(..));
+            let objects = &self.objects;
+            self.changes
+                .note(index, self.noted.drain(..), |key| matches!(objects.get(key), Ok(None)));
         }
         Ok(())
     }
