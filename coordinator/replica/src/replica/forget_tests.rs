@@ -166,6 +166,30 @@ fn removed_runs_do_not_start_again() {
 }
 
 #[test]
+fn from_generation_17_on_tombstones_are_not_kept_in_memory() {
+    let mut member = TestMember::new();
+    let earlier = member.add_finished_run(1, 10, Some("earlier"));
+    member.forget(20, &[earlier], 0);
+    member.replica.values.put(b"has-claim-copies".to_vec(), *b"true");
+    let run = member.add_finished_run(2, 30, Some("k"));
+    member.forget(40, &[run], 0);
+    assert!(member.replica.meta().forgotten.keys().eq([&earlier]));
+    member.replica.persist().unwrap();
+    let mut member = member.crash();
+    for (run, key) in [(earlier, "earlier"), (run, "k")] {
+        for again in [run, id(3)] {
+            let reply = member.apply(&submit(again, 50, Some(key)));
+            assert_eq!(reply, Reply::Submitted { run, existing: true }, "{key}");
+        }
+    }
+    member.forget(AFTER_REPETITIONS, &[], 0);
+    member.replica.persist().unwrap();
+    for key in [keys::tombstone(run), keys::idempotency("team", "k")] {
+        assert_eq!(member.store.get(&key).unwrap(), None);
+    }
+}
+
+#[test]
 fn keys_of_missing_runs_can_be_used_again() {
     let mut member = TestMember::new();
     let mut batch = Batch::default();

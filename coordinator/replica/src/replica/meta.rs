@@ -86,7 +86,8 @@ pub struct Meta {
     #[serde(default)]
     pub forgotten_to: u64,
     /// Tombstones for runs that were removed soon after submission, keyed by run ID. They prevent a
-    /// retried submission from starting the run again.
+    /// retried submission from starting the run again. From generation 17 on, new tombstones have
+    /// their own keys in the store instead.
     #[serde(default)]
     pub forgotten: BTreeMap<RunId, RemovedRun>,
     /// Tombstones for objects that were removed soon after creation, as a map from UID to creation

@@ -49,6 +49,7 @@ mod state_dump;
 mod suspects;
 #[cfg(test)]
 mod tests;
+mod tombstones;
 mod trust;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -195,6 +195,12 @@ pub(crate) mod keys {
         run_key("materials/", run)
     }
 
+    /// Prefix of the store keys for tombstones, which are [`super::super::RemovedRun`]s as JSON.
+    pub const TOMBSTONE: &str = "tombstone/";
+    pub fn tombstone(run: RunId) -> Vec<u8> {
+        run_key(TOMBSTONE, run)
+    }
+
     /// Returns the store key for the record of an idempotency key, which is a [`super::KeyRecord`]
     /// as JSON.
     pub fn idempotency(namespace: &str, key: &str) -> Vec<u8> {

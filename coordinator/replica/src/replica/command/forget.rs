@@ -10,7 +10,6 @@ use tenon_engine::{RunId, Time};
 
 use super::{ApplyContext, ReplicatedCommand};
 use crate::error::Result;
-use crate::replica::record::keys;
 use crate::replica::{ChangedSubject, RemovedRun, Replica, Reply, RunRecord};
 
 /// Removes finished runs from the history. A run is kept if it is still active or pinned, or if
@@ -28,17 +27,11 @@ pub struct Forget {
 
 /// The window in milliseconds within which a duplicate of a command may still arrive. It exceeds
 /// the maximum request timeout.
-pub(super) const REPETITION_PERIOD_MS: i64 = 600_000;
+pub(in crate::replica) const REPETITION_PERIOD_MS: i64 = 600_000;
 
 /// The number of bytes that each removed run counts towards the unpersisted changes. This limits
 /// how many runs are deleted from the store in one write.
 const BYTES_PER_REMOVED_RUN: u64 = 4 << 10;
-
-impl RemovedRun {
-    fn may_be_repeated(&self, time: Time) -> bool {
-        self.accepted.plus_millis(REPETITION_PERIOD_MS) > time
-    }
-}
 
 impl ReplicatedCommand for Forget {
     fn shift_times(&mut self, _: i64) {}
@@ -61,7 +54,7 @@ impl ReplicatedCommand for Forget {
             };
             reply.get_or_insert(stays);
         }
-        replica.delete_unused_keys(time)?;
+        replica.delete_expired_tombstones(time)?;
         let keep_from = keep_from.min(replica.meta.forgotten_to);
         replica.meta.first_record = replica.meta.first_record.max(keep_from);
         replica.update_visible_events();
@@ -94,35 +87,9 @@ impl Replica {
         let end = record.objects.map_or(0, |last| last + 1);
         self.meta.forgotten_to = self.meta.forgotten_to.max(end);
         let key = record.key.clone().map(|key| (record.summary.namespace.clone(), key));
-        let forgotten = RemovedRun { accepted: record.summary.started, key };
-        if forgotten.may_be_repeated(time) {
-            self.meta.forgotten.insert(run, forgotten);
-        } else if let Some((namespace, key)) = forgotten.key {
-            self.values.remove(keys::idempotency(&namespace, &key));
-        }
+        self.add_tombstone(run, RemovedRun { accepted: record.summary.started, key }, time)?;
         self.names.remove(record)?;
         self.noted.push(ChangedSubject::Removed { run, key: record.object_key().into() });
-        Ok(())
-    }
-
-    /// Returns true if the run was removed so recently that a duplicate of its submission could
-    /// still arrive.
-    pub(super) fn is_recently_removed(&self, run: RunId, time: Time) -> bool {
-        self.meta.forgotten.get(&run).is_some_and(|it| it.may_be_repeated(time))
-    }
-
-    /// Deletes the records and idempotency keys of removed runs once duplicate submissions can no
-    /// longer arrive.
-    fn delete_unused_keys(&mut self, time: Time) -> Result<()> {
-        let late = self.meta.forgotten.extract_if(.., |_, it| !it.may_be_repeated(time));
-        for (run, forgotten) in late.collect::<Vec<_>>() {
-            let Some((namespace, key)) = forgotten.key else { continue };
-            let id = keys::idempotency(&namespace, &key);
-            // A newer run may use the idempotency key of the removed run.
-            if self.idempotency_record(&id)?.is_some_and(|known| known.run == run) {
-                self.values.remove(id);
-            }
-        }
         Ok(())
     }
 

@@ -41,6 +41,7 @@ use tenon_engine::custom::CustomTaskUpdate;
 use tenon_engine::{AttemptId, Report, RunId, Time};
 
 pub(super) use declaration::ApplyContext;
+pub(super) use forget::REPETITION_PERIOD_MS;
 pub use generation::*;
 
 use crate::Coordinator;

@@ -167,7 +167,7 @@ impl Submit {
         let ApplyContext { replica, index, time, effects, .. } = context;
         let Submit { mut submission, sealed, key, only, .. } = self;
         let run = submission.run_id;
-        if replica.is_recently_removed(run, time) {
+        if replica.is_recently_removed(run, time)? {
             return Ok(Reply::Submitted { run, existing: true });
         }
         let summary = history::summary_of(&submission, time);
@@ -175,7 +175,7 @@ impl Submit {
         if let Some(key) = key {
             let id = keys::idempotency(&summary.namespace, &key.key);
             if let Some(known) = replica.idempotency_record(&id)?
-                && (replica.is_recently_removed(known.run, time)
+                && (replica.is_recently_removed(known.run, time)?
                     || replica.index.get(known.run)?.is_some())
             {
                 return Ok(if known.request == key.request {
