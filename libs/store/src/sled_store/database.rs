@@ -34,7 +34,11 @@ use super::{io_error, watchdog};
 use crate::{Batch, Error, Range, Result, Visit};
 
 /// Size limit of sled's cache, in bytes.
-const CACHE_SIZE: u64 = 32 << 20;
+///
+/// Sled counts the size of a page on the disk, and needs several times as much memory for it. Pages
+/// of deleted keys stay until they are evicted, so even a small store fills the cache over time.
+/// Evicted pages are usually read from the cache of the operating system.
+const CACHE_SIZE: u64 = 4 << 20;
 /// How often to check for failures of sled's background writes while a write to the store is in
 /// progress.
 const WATCH_INTERVAL: Duration = Duration::from_millis(200);
