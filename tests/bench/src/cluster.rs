@@ -134,6 +134,11 @@ impl Cluster {
         self.nodes[number].process.as_ref().ok_or("the node is not running")?.resident()
     }
 
+    /// Resident memory of a node without the pages of files, in MB.
+    pub fn anonymous(&self, number: usize) -> Result<f64> {
+        self.nodes[number].process.as_ref().ok_or("the node is not running")?.anonymous()
+    }
+
     /// The highest resident memory of a node since its start, in MB.
     pub fn peak_resident(&self, number: usize) -> Result<f64> {
         self.nodes[number].process.as_ref().ok_or("the node is not running")?.peak_resident()

@@ -23,6 +23,7 @@ mod files;
 mod followers;
 mod footprint;
 mod git_server;
+mod growth;
 mod http;
 mod journal;
 mod latency;
@@ -74,6 +75,7 @@ const SUITES: [(&str, &[&str]); 2] = [
             "followers",
             "failover",
             "footprint",
+            "growth",
             "objects",
             "artifacts",
             "past",
@@ -137,6 +139,7 @@ async fn measure(setting: &Setting) -> Result<()> {
             "followers" => followers::measure(setting).await?,
             "failover" => failover::measure(setting).await?,
             "footprint" => footprint::measure(setting).await?,
+            "growth" => growth::measure(setting).await?,
             "objects" => objects::measure(setting).await?,
             "artifacts" => artifacts::measure(setting).await?,
             "past" => past::measure(setting).await?,

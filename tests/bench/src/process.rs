@@ -11,6 +11,8 @@ use crate::Result;
 pub trait ResourceUsage {
     /// Resident memory in MB.
     fn resident(&self) -> Result<f64>;
+    /// Resident memory without the pages of the program and of other files, in MB.
+    fn anonymous(&self) -> Result<f64>;
     /// The highest resident memory since the start, in MB.
     fn peak_resident(&self) -> Result<f64>;
     /// Returns the CPU time that the process has used, in seconds.
@@ -20,6 +22,10 @@ pub trait ResourceUsage {
 impl ResourceUsage for Process {
     fn resident(&self) -> Result<f64> {
         read_megabytes(self.child.id(), "VmRSS:")
+    }
+
+    fn anonymous(&self) -> Result<f64> {
+        read_megabytes(self.child.id(), "RssAnon:")
     }
 
     fn peak_resident(&self) -> Result<f64> {
