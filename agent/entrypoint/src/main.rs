@@ -48,6 +48,9 @@ const HOST_PID_NAMESPACE: &str = "pid:[4026531836]";
 fn main() -> ExitCode {
     let mut arguments = std::env::args_os().skip(1);
     let subcommand = arguments.next().unwrap_or_default();
+    if subcommand == "run" || subcommand == "shell" {
+        sys::clear_ambient_capabilities();
+    }
     match (subcommand.to_str(), arguments.next(), arguments.next()) {
         (Some("run"), Some(spec), None) => run::run(spec.as_ref()),
         (Some("shell"), Some(spec), Some(input)) => {

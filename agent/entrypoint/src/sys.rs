@@ -476,3 +476,12 @@ pub fn describe_error(error: &io::Error) -> String {
     let mut letters = text.chars();
     letters.next().map(|first| first.to_lowercase().chain(letters).collect()).unwrap_or_default()
 }
+
+/// Keeps commands that do not run as root from inheriting capabilities. Podman makes those of a
+/// container ambient, whereas Docker and Kubernetes give them only to root.
+pub fn clear_ambient_capabilities() {
+    let (clear, unused) =
+        (libc::c_long::from(libc::PR_CAP_AMBIENT_CLEAR_ALL), libc::c_long::from(0));
+    // SAFETY: this prctl does not access memory. It only fails on kernels without such capabilities.
+    unsafe { libc::prctl(libc::PR_CAP_AMBIENT, clear, unused, unused, unused) };
+}
