@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use bollard::models::{ContainerCreateBody, Mount, MountBindOptions};
+use futures_util::future::join_all;
 use tenon_entrypoint::lent::{GROUP, GROUP_VARIABLE};
 use tenon_task::backend::Sink;
 use tenon_task::directories::user;
@@ -77,6 +78,36 @@ impl DockerBackend {
             self.lending.grant_access(self, plan, sink).await;
         }
     }
+
+    /// Gives the volumes of a plan to its `fsGroup`, unless the agent has done this as root.
+    pub(super) async fn apply_fs_group(&self, plan: &PodPlan, sink: &dyn Sink) {
+        let needs_helper = user() != 0 && self.remote_files.is_none();
+        let Some(grouped) = plan.fs_group.as_ref().filter(|_| needs_helper) else { return };
+        let group = &self.user_mapping.daemon_group(grouped.group).to_string();
+        let apply = async |directory: &Path, read_only: bool| {
+            let mut args = vec!["fs-group", group, DIRECTORY_MOUNT];
+            args.extend(read_only.then_some("read-only"));
+            let mount = helper::bind(&self.file_access.map(directory), DIRECTORY_MOUNT, false);
+            self.run_in_helper(&args, vec![mount]).await
+        };
+        let volumes =
+            grouped.volumes.iter().map(|(directory, read_only)| apply(directory, *read_only));
+        if let Some(failure) = join_all(volumes).await.into_iter().find(|done| *done != Ok(true)) {
+            let why = failure.err().unwrap_or_else(|| "the helper container has failed".to_owned());
+            sink.note(&format!("warning: cannot apply fsGroup {}: {why}", grouped.group)).await;
+        }
+    }
+
+    /// Runs a subcommand of the entrypoint as root in a container. Returns whether it has succeeded.
+    async fn run_in_helper(&self, args: &[&str], mounts: Vec<Mount>) -> Result<bool, String> {
+        let image = image::ensure(&self.docker).await.map_err(|error| error.message)?;
+        let env = vec![format!("{GROUP_VARIABLE}={}", self.user_mapping.daemon_group(GROUP))];
+        let helper_task = HelperTask { image, args, env, mounts, ..HelperTask::default() };
+        let entrypoint_dir = self.file_access.map(&self.entrypoint_dir);
+        let done =
+            helper::run(&self.docker, &entrypoint_dir, &self.options.owner, helper_task).await;
+        done.map(|code| code == 0).map_err(|error| error::error_message(&error))
+    }
 }
 
 impl OwnershipHelper for DockerBackend {
@@ -96,15 +127,8 @@ impl OwnershipHelper for DockerBackend {
         if has_same_view && run_directly(entrypoint, what, path, record_path).await {
             return Ok(true);
         }
-        let image = image::ensure(&self.docker).await.map_err(|error| error.message)?;
-        let args = [what, DIRECTORY_MOUNT, RECORD_MOUNT];
         let mounts = helper_mounts(&self.file_access, path, record_path);
-        let env = vec![format!("{GROUP_VARIABLE}={}", self.user_mapping.daemon_group(GROUP))];
-        let helper_task = HelperTask { image, args: &args, env, mounts, ..HelperTask::default() };
-        let entrypoint_dir = self.file_access.map(&self.entrypoint_dir);
-        let done =
-            helper::run(&self.docker, &entrypoint_dir, &self.options.owner, helper_task).await;
-        done.map(|code| code == 0).map_err(|error| error::error_message(&error))
+        self.run_in_helper(&[what, DIRECTORY_MOUNT, RECORD_MOUNT], mounts).await
     }
 }
 

@@ -190,6 +190,7 @@ impl DockerContainers<'_> {
             }
             bodies.push((self.name(&one.container), body));
         }
+        self.backend.apply_fs_group(plan, self.attempt.sink).await;
         let to_make = bodies.iter_mut().map(|(_, body)| body);
         let borrowers = self.backend.add_borrowers(plan, images, to_make).await;
         let granted = self.backend.grant_access(&borrowers, self.attempt.sink);

@@ -48,8 +48,8 @@ impl FsGroup {
     /// Recursively changes the group of the files in a Pod-local volume to the `fsGroup`.
     pub fn apply(self, root: &Path, read_only: bool) -> io::Result<()> {
         match give_to_group(root, self.group, read_only) {
-            // An agent that is not root cannot change the group. The backend `containers` then
-            // changes it in its user namespace.
+            // An agent that is not root cannot change the group. The backend then changes it as the
+            // root user of containers.
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Ok(()),
             given => given,
         }
