@@ -27,7 +27,8 @@ services:
     # tokens.sh sets TENON_BOOTSTRAP=false, so that c1 creates no second cluster if its volume is lost.
     environment:
       TENON_COORDINATOR_BOOTSTRAP: "${TENON_BOOTSTRAP:-true}"
-      TENON_COORDINATOR_JOIN: "${TENON_JOIN_C1:-}"
+      # Without a value, the variable is only passed on if it is set. An empty one would conflict with the first.
+      TENON_COORDINATOR_JOIN:
     ports: ["127.0.0.1:7070:7070"]
     volumes: ["c1:/data"]
   c2:
