@@ -22,6 +22,12 @@ use crate::{Handle, MemberNode};
 
 /// The timeout for each request of a probe.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The same after a failure, so that a slow store is not mistaken for a failing one.
+const PATIENT_TIMEOUT: Duration = Duration::from_secs(15);
+/// The interval between uploads to a healthy store while runs are active. Each can leave a version.
+const UPLOAD_INTERVAL: Duration = Duration::from_secs(20);
+/// The same while no run is active.
+const IDLE_UPLOAD_INTERVAL: Duration = Duration::from_secs(60);
 /// The interval between probes of a healthy store.
 const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 /// The interval between the probes of a follower while no run is active. Requests cost money.
@@ -68,11 +74,15 @@ pub(crate) async fn watch_store(node: Weak<Shared>) {
         }
     };
     drop((handle, member));
-    let (mut last_probe, mut has_failed) = (None::<Instant>, false);
+    let (mut last_probe, mut last_upload) = (None::<Instant>, None::<Instant>);
+    let mut has_failed = false;
     while let Some((handle, member)) = Handle::if_running(&node) {
         let interval = if has_failed { RETRY_INTERVAL } else { healthy_interval(&member) };
         let is_due = last_probe.is_none_or(|last| last.elapsed() >= interval);
         let store = is_due.then(|| member.blobs.current.clone());
+        let is_idle = member.standing.state().active_runs == 0;
+        let interval = if is_idle { IDLE_UPLOAD_INTERVAL } else { UPLOAD_INTERVAL };
+        let tests_upload = has_failed || last_upload.is_none_or(|last| last.elapsed() >= interval);
         // A node that stops must not wait for a silent store.
         drop((handle, member));
         let Some(store) = store else {
@@ -80,10 +90,12 @@ pub(crate) async fn watch_store(node: Weak<Shared>) {
             continue;
         };
         last_probe = Some(Instant::now());
+        last_upload = if tests_upload { last_probe } else { last_upload };
+        let timeout = if has_failed { PATIENT_TIMEOUT } else { PROBE_TIMEOUT };
         let probe = probe.clone();
         let result = blocking(move || {
             Ok(match probe {
-                Some(probe) => probe_object_store(&probe),
+                Some(probe) => probe_object_store(&probe, timeout, tests_upload),
                 None => probe_disk(&store),
             })
         })
@@ -106,8 +118,8 @@ fn healthy_interval(member: &MemberNode) -> Duration {
     if is_needed { PROBE_INTERVAL } else { IDLE_FOLLOWER_INTERVAL }
 }
 
-fn probe_object_store(probe: &StoreProbe) -> Diagnosis {
-    let Err(failure) = probe.run(PROBE_TIMEOUT) else { return Diagnosis::default() };
+fn probe_object_store(probe: &StoreProbe, timeout: Duration, tests_upload: bool) -> Diagnosis {
+    let Err(failure) = probe.run(timeout, tests_upload) else { return Diagnosis::default() };
     let url = probe.address();
     let (state, verb) = if failure.can_read {
         (StoreState::ReadOnly, "accepts no uploads")

@@ -1,11 +1,11 @@
-//! Tests whether an object store returns and accepts objects, with one tiny object in the folder
+//! Tests whether an object store returns and accepts objects, with tiny objects in the folder
 //! `probes`. Garbage collection, verification and backups never list this folder.
 
 use std::future::Future;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::os::unix::fs::MetadataExt as _;
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, SystemTime};
 
-use object_store::path::Path;
 use object_store::{ObjectStoreExt as _, RetryConfig};
 
 use super::{ObjectStore, describe_failure, is_not_found, without_secrets};
@@ -18,9 +18,9 @@ const CONTENT: &str = "Tenon writes this object to test the store.\n";
 /// transfers, and it repeats no request, so that it sees the cause of a failure.
 pub struct StoreProbe {
     store: ObjectStore,
-    path: Path,
-    /// Whether the directory of a `file:` store has existed during an earlier probe.
-    has_seen_directory: AtomicBool,
+    name: String,
+    /// The file system on which an earlier probe has found the directory of a `file:` store.
+    device: Mutex<Option<u64>>,
 }
 
 /// The result of a failed probe.
@@ -33,7 +33,7 @@ pub struct ProbeFailure {
 }
 
 impl StoreProbe {
-    /// Creates a probe that uses the object `name`. The other arguments are those of
+    /// Creates a probe whose objects begin with `name`. The other arguments are those of
     /// [`ObjectStore::new`].
     pub fn new(
         url: &str,
@@ -42,8 +42,7 @@ impl StoreProbe {
     ) -> Result<StoreProbe, Error> {
         let retry = RetryConfig { max_retries: 0, ..RetryConfig::default() };
         let store = ObjectStore::with_retries(url, options, retry)?;
-        let path = store.root.clone().join(PROBES).join(name);
-        Ok(StoreProbe { store, path, has_seen_directory: AtomicBool::new(false) })
+        Ok(StoreProbe { store, name: name.to_owned(), device: Mutex::default() })
     }
 
     /// Returns the URL of the store, without credentials.
@@ -51,22 +50,17 @@ impl StoreProbe {
         self.store.address()
     }
 
-    /// Reads the object, and then writes it. Blocks the thread for at most `timeout` per request.
-    pub fn run(&self, timeout: Duration) -> Result<(), ProbeFailure> {
+    /// Sends a read request. With `tests_upload`, then writes and deletes an object. Blocks the thread
+    /// for at most `timeout` per request.
+    pub fn run(&self, timeout: Duration, tests_upload: bool) -> Result<(), ProbeFailure> {
         let unreadable = |reason| ProbeFailure { can_read: false, reason };
-        if let Some(directory) = self.store.directory() {
-            // A write would create the directory, and the files of a store that is merely not
-            // mounted would then seem lost.
-            let exists = async move { Ok(directory.is_dir()) };
-            if self.request(timeout, exists).map_err(unreadable)? {
-                self.has_seen_directory.store(true, Ordering::Relaxed);
-            } else if self.has_seen_directory.load(Ordering::Relaxed) {
-                return Err(unreadable("the directory does not exist".to_owned()));
-            } else {
-                return Ok(());
-            }
+        if !self.has_directory(timeout).map_err(unreadable)? {
+            return Ok(());
         }
-        let (objects, path) = (self.store.objects.clone(), self.path.clone());
+        // Stores can limit the versions of an object, or refuse to replace it.
+        let time = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_micros();
+        let object = self.store.root.clone().join(PROBES).join(format!("{}-{time}", self.name));
+        let (objects, path) = (self.store.objects.clone(), object.clone());
         let read = async move {
             match objects.get(&path).await {
                 Ok(object) => object.bytes().await.map(drop),
@@ -75,7 +69,10 @@ impl StoreProbe {
             }
         };
         self.request(timeout, read).map_err(unreadable)?;
-        let (objects, path) = (self.store.objects.clone(), self.path.clone());
+        if !tests_upload {
+            return Ok(());
+        }
+        let (objects, path) = (self.store.objects.clone(), object.clone());
         let write = async move {
             match objects.put(&path, CONTENT.into()).await {
                 Ok(_) => Ok(true),
@@ -84,9 +81,37 @@ impl StoreProbe {
             }
         };
         match self.request(timeout, write) {
-            Ok(true) => Ok(()),
+            Ok(true) => {
+                // A store that keeps all objects is still healthy.
+                let objects = self.store.objects.clone();
+                let _ = self.request(timeout, async move { objects.delete(&object).await });
+                Ok(())
+            }
             Ok(false) => Err(unreadable("the bucket does not exist".to_owned())),
             Err(reason) => Err(ProbeFailure { can_read: true, reason }),
+        }
+    }
+
+    /// Returns `false` for a `file:` store whose directory has never existed, and fails if it has been
+    /// unmounted. A write would create files there, and those of the store would then seem lost.
+    fn has_directory(&self, timeout: Duration) -> Result<bool, String> {
+        let Some(directory) = self.store.directory() else { return Ok(true) };
+        let examine = async move {
+            let is_empty = directory.read_dir().is_ok_and(|mut entries| entries.next().is_none());
+            Ok(directory.metadata().ok().map(|found| (found.dev(), is_empty)))
+        };
+        let found = self.request(timeout, examine)?;
+        let mut known = self.device.lock().unwrap_or_else(PoisonError::into_inner);
+        match (found, *known) {
+            (None, None) => Ok(false),
+            (None, Some(_)) => Err("the directory does not exist".to_owned()),
+            (Some((device, true)), Some(earlier)) if device != earlier => {
+                Err("the directory is empty, and its file system is no longer mounted".to_owned())
+            }
+            (Some((device, _)), _) => {
+                *known = Some(device);
+                Ok(true)
+            }
         }
     }
 
@@ -154,7 +179,7 @@ mod tests {
                 lines.for_each(drop);
             }
         });
-        probe.run(TIMEOUT)
+        probe.run(TIMEOUT, true)
     }
 
     #[test]
@@ -176,7 +201,7 @@ mod tests {
     #[test]
     fn a_silent_store_is_unavailable_after_the_timeout() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let failure = probe_of(&listener).run(Duration::from_millis(50)).unwrap_err();
+        let failure = probe_of(&listener).run(Duration::from_millis(50), true).unwrap_err();
         assert_eq!((failure.can_read, &*failure.reason), (false, "no response within 50ms"));
     }
 
@@ -185,11 +210,15 @@ mod tests {
         let parent = tempfile::tempdir().unwrap();
         let dir = parent.path().join("store");
         let probe = StoreProbe::new(&format!("file://{}", dir.display()), [], "1").unwrap();
-        probe.run(TIMEOUT).unwrap();
+        probe.run(TIMEOUT, true).unwrap();
         std::fs::create_dir(&dir).unwrap();
-        probe.run(TIMEOUT).unwrap();
-        std::fs::remove_dir_all(&dir).unwrap();
-        assert!(!probe.run(TIMEOUT).unwrap_err().can_read);
+        probe.run(TIMEOUT, true).unwrap();
+        assert_eq!(dir.join(PROBES).read_dir().unwrap().count(), 0);
+        std::fs::remove_dir(dir.join(PROBES)).unwrap();
+        probe.device.lock().unwrap().replace(u64::MAX);
+        assert!(probe.run(TIMEOUT, true).unwrap_err().reason.contains("no longer mounted"));
+        std::fs::remove_dir(&dir).unwrap();
+        assert!(!probe.run(TIMEOUT, true).unwrap_err().can_read);
         assert!(!dir.exists());
     }
 
