@@ -34,6 +34,8 @@ const TASK_RUNTIME_ERRORS: [&str; 9] = [
     "setuid: invalid argument",
     "setgid: invalid argument",
 ];
+/// The parts of the machine about which the OCI runtime reports the same errors.
+const MACHINE_PARTS: [&str; 4] = ["cgroup", "/proc/sys", "/run/docker", "/run/containerd"];
 /// Parts of the errors with status 400 that are caused by the daemon's version or configuration.
 const DAEMON_ERRORS: [&str; 6] =
     ["client version", "runtime name", "unknown runtime", "kernel", "log opt", "logger"];
@@ -76,7 +78,7 @@ impl DockerFailure for Failure {
         let is_invalid = http_status(error) == Some(400) && !is_of_runtime;
         // The status does not show who is at fault, so only known causes blame the task.
         let is_of_task = mentions(&TASK_ERRORS)
-            || is_of_runtime && mentions(&TASK_RUNTIME_ERRORS)
+            || is_of_runtime && mentions(&TASK_RUNTIME_ERRORS) && !mentions(&MACHINE_PARTS)
             || is_invalid && !mentions(&DAEMON_ERRORS);
         if is_image_gone(&text) {
             // The image was deleted after it was found. A new attempt pulls it again.
@@ -175,6 +177,11 @@ mod tests {
             (500, "OCI runtime create failed: unable to apply cgroup configuration", false),
             (500, "OCI runtime create failed: error mounting \"proc\": not permitted", false),
             (500, "exec: \"runc\": executable file not found in $PATH", false),
+            (
+                400,
+                "OCI runtime create failed: mkdir /sys/fs/cgroup/a: read-only file system",
+                false,
+            ),
             (400, "client version 1.41 is too old", false),
             (403, "authorization denied by plugin", false),
             (404, "No such container: step-a", false),

@@ -43,9 +43,11 @@ impl Health {
         })
     }
 
-    /// Requests a self-check if an attempt has ended with an infrastructure failure.
+    /// Requests a self-check if an attempt has ended with an infrastructure failure, or with an
+    /// error of the container runtime, which the machine may have caused too.
     pub fn observe(&self, outcome: &Outcome) {
-        if matches!(outcome, Outcome::Infra(_)) {
+        let is_runtime_error = matches!(outcome, Outcome::Refused(refused) if refused.reason.starts_with("CreateContainer"));
+        if is_runtime_error || matches!(outcome, Outcome::Infra(_)) {
             self.suspicion.notify_one();
         }
     }
