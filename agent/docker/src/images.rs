@@ -400,9 +400,11 @@ impl Pull<'_> {
     /// has rejected each of them.
     fn error(&self, mut errors: Vec<String>, notes: &[String]) -> ImageError {
         errors.dedup();
+        // A credential helper that has failed might have had the right credentials.
+        let rejection = if notes.is_empty() { PullCause::Image } else { PullCause::Other };
         let mut causes =
             errors.iter().map(|text| PullCause::of_engine_message(self.reference, text));
-        let cause = causes.rfind(|cause| *cause != PullCause::Image).unwrap_or(PullCause::Image);
+        let cause = causes.rfind(|cause| *cause != PullCause::Image).unwrap_or(rejection);
         let mut message = self.error_prefix() + &errors.join("; with other credentials: ");
         notes.iter().for_each(|note| message += &format!("; {note}"));
         let has_unknown_ca = message.contains("certificate signed by unknown authority");

@@ -46,7 +46,18 @@ const ENGINE_SIGNS: &[(PullCause, &[&str])] = &[
         ],
     ),
     // These messages can also contain a sign of the next group.
-    (PullCause::Other, &["dial tcp", "x509:", "permission denied", "content digest"]),
+    (
+        PullCause::Other,
+        &[
+            "dial tcp",
+            "x509:",
+            "permission denied",
+            "content digest",
+            "content descriptor",
+            "proxy authentication",
+            "/v2/\": forbidden",
+        ],
+    ),
     (
         PullCause::Image,
         &[
@@ -267,6 +278,9 @@ mod tests {
             (PULL, APP, "dial tcp 10.0.0.2:443: connect: connection refused"),
             (PULL, APP, "dial tcp 10.0.0.2:443: connect: permission denied"),
             (PULL, APP, "connection refused"),
+            (PULL, APP, "Get \"https://r.test/v2/\": Proxy Authentication Required"),
+            (PULL, APP, "Get \"https://r.test/v2/\": Forbidden"),
+            (PULL, APP, "could not fetch content descriptor sha256:0a from remote: not found"),
             (PULL, APP, "net/http: TLS handshake timeout"),
             (PULL, APP, "x509: certificate signed by unknown authority"),
             (PULL, APP, "toomanyrequests: You have reached your pull rate limit"),
