@@ -265,6 +265,16 @@ impl Containers for DockerContainers<'_> {
         self.backend.disk_paths().await
     }
 
+    async fn written_bytes(&self) -> u64 {
+        let measure = async |container: &DockerContainer| {
+            let options = InspectContainerOptions { size: true };
+            let found = self.backend.docker.inspect_container(&container.id, Some(options)).await;
+            u64::try_from(found.ok()?.size_rw?).ok()
+        };
+        let sizes = futures_util::future::join_all(self.containers.iter().map(measure)).await;
+        sizes.into_iter().flatten().fold(0, u64::saturating_add)
+    }
+
     async fn find_user_directories(&self, wanted: Vec<PathBuf>) -> Vec<PathBuf> {
         if self.backend.remote_files.is_none() {
             return Vec::new();

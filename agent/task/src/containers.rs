@@ -76,6 +76,11 @@ pub trait Containers: Send + Sync {
     fn disk_paths(&self) -> impl Future<Output = Vec<PathBuf>> + Send {
         ready(vec![self.attempt().options.data_dir.clone()])
     }
+    /// Returns the number of bytes that the containers have written outside of the attempt's
+    /// directories and volumes.
+    fn written_bytes(&self) -> impl Future<Output = u64> + Send {
+        ready(0)
+    }
     /// Returns the memory of the machine on which the containers run in bytes, if it is known.
     fn machine_memory(&self) -> Option<u64> {
         pod::machine_memory()

@@ -11,6 +11,7 @@ use tenon_journal::output::format_size;
 
 use crate::clock::now_ms;
 use crate::codes;
+use crate::containers::Containers;
 use crate::failure::Failure;
 use crate::housekeeping::disk::Disk;
 use crate::pod::{PodDir, PodPlan};
@@ -25,6 +26,9 @@ const MIN_FREE_INODES: u64 = 32;
 #[derive(Clone)]
 pub(super) struct DiskAtStart {
     free_bytes: u64,
+    free_inodes: u64,
+    /// Whether the steps could only use the blocks that are reserved for root.
+    was_full: bool,
     time_s: i64,
     /// The directories in which the steps can write.
     directories: Vec<PathBuf>,
@@ -35,21 +39,40 @@ impl DiskAtStart {
         let mut directories = WritableMounts::from_plan(plan, dir).directories();
         directories.retain(|directory| !directory.starts_with(dir.root()));
         directories.push(dir.root().to_owned());
-        let free_bytes = Disk::for_path(dir.root()).map_or(u64::MAX, |disk| disk.free);
+        let disk = rustix::fs::statvfs(dir.root()).ok();
+        let free = disk.map(|disk| (disk.f_bavail.saturating_mul(disk.f_frsize), disk.f_favail));
+        let (free_bytes, free_inodes) = free.unwrap_or((u64::MAX, u64::MAX));
+        let was_full = describe_lack(dir.root()).is_some();
         // File times come from a coarser clock.
-        DiskAtStart { free_bytes, time_s: now_ms() / 1000 - 1, directories }
+        DiskAtStart { free_bytes, free_inodes, was_full, time_s: now_ms() / 1000 - 1, directories }
     }
 
-    /// Examines the disks of `paths` after `step` has failed. If the task has filled one, returns a
-    /// message for the step. If something else has, returns the failure that replaces the step's.
-    pub async fn explain(&self, step: &str, paths: &[PathBuf]) -> Result<Option<String>, Failure> {
+    /// Examines the disks after `step` has failed. If the task has filled one, returns a message for
+    /// the step. If something else has, returns the failure that replaces the step's.
+    pub async fn explain(
+        &self,
+        step: &str,
+        containers: &impl Containers,
+    ) -> Result<Option<String>, Failure> {
+        let paths = containers.disk_paths().await;
         let Some(lack) = paths.iter().find_map(|path| describe_lack(path)) else { return Ok(None) };
+        // The steps have started on this disk, so it may not have affected them.
+        if self.was_full {
+            return Ok(Some(format!("the disk is full: {lack}")));
+        }
         let start = self.clone();
-        let written = tokio::task::spawn_blocking(move || start.written_bytes()).await;
-        let written = written.unwrap_or_default();
+        let measured = tokio::task::spawn_blocking(move || start.measure_new_files()).await;
+        let (bytes, files) = measured.unwrap_or_default();
+        let in_containers = containers.written_bytes().await;
+        let bytes = bytes.saturating_add(in_containers);
+        // The layers of containers can be on another disk, whose earlier state is unknown.
+        let mut sizes = paths.iter().filter_map(|path| Some(Disk::for_path(path).ok()?.total));
         // Such a task would also fill the disk of the next agent.
-        if written > self.free_bytes / 2 {
-            let size = format_size(written);
+        if bytes > self.free_bytes / 2
+            || sizes.any(|total| total > 0 && in_containers > total / 4)
+            || self.free_inodes > 0 && files > self.free_inodes / 2
+        {
+            let size = format_size(bytes);
             return Ok(Some(format!("the disk is full: {lack}, because the task wrote {size}")));
         }
         let message = format!(
@@ -59,19 +82,21 @@ impl DiskAtStart {
         Err(Failure::Infra { reason: codes::INFRA_DISK_FULL, message })
     }
 
-    fn written_bytes(&self) -> u64 {
-        let bytes = AtomicU64::new(0);
+    /// Returns the disk usage in bytes and the number of the files that have changed since the start.
+    fn measure_new_files(&self) -> (u64, u64) {
+        let (bytes, files) = (AtomicU64::new(0), AtomicU64::new(0));
         let opened = self.directories.iter().map(|path| ConfinedDir::open_without_links(path));
         for directory in opened.flatten() {
             // Files that cannot be measured count as those of others.
             let _ = walk(&descriptor_path(&directory), &|file| {
                 if file.metadata.ctime() >= self.time_s {
                     bytes.fetch_add(file.metadata.blocks().saturating_mul(512), Ordering::Relaxed);
+                    files.fetch_add(1, Ordering::Relaxed);
                 }
                 true
             });
         }
-        bytes.into_inner()
+        (bytes.into_inner(), files.into_inner())
     }
 }
 

@@ -172,8 +172,7 @@ impl<C: Containers> ContainerLoop<'_, C> {
         let ContainerState { backend_index, plan, .. } = self.containers[index];
         let is_first_failure = ended.ending == Ending::Error && self.attempt.failed.get().is_none();
         if is_first_failure && !plan.is_sidecar() && !self.stopping && !self.killing {
-            let paths = self.backend.disk_paths().await;
-            let explanation = self.disk_at_start.explain(&plan.name, &paths).await?;
+            let explanation = self.disk_at_start.explain(&plan.name, self.backend).await?;
             ended.message = explanation.unwrap_or(ended.message);
         }
         if self.members(backend_index).last() == Some(&index) {
