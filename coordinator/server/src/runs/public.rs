@@ -248,6 +248,8 @@ pub fn redact_tasks(view: &mut RunTasks) {
         }
         for task_run in &mut task.runs {
             redact(&task_run.status, &mut task_run.why);
+            // Warnings can name the object store and private registries.
+            task_run.warnings.clear();
             for attempt in &mut task_run.attempts {
                 attempt.agent.clear();
                 redact(&attempt.status, &mut attempt.message);
