@@ -114,8 +114,11 @@ impl ClaimStore {
                     )?
                 }
             };
-            saved.index.store(&file)?;
-            Ok(saved)
+            // The index only speeds up the next save, and the task may have filled the disk.
+            match saved.index.store(&file) {
+                Ok(()) | Err(Error::NoSpace { .. }) => Ok(saved),
+                Err(error) => Err(error),
+            }
         });
         let saved = saved.await?;
         let mut omission = String::new();

@@ -3,7 +3,7 @@
 
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use tenon_confined::{ConfinedDir, descriptor_path};
 use tenon_entrypoint::lent::walk;
@@ -62,7 +62,10 @@ impl DiskAtStart {
         }
         let start = self.clone();
         let measured = tokio::task::spawn_blocking(move || start.measure_new_files()).await;
-        let (bytes, files) = measured.unwrap_or_default();
+        // The task may have filled the disk, and its files would then block its next placement.
+        let Ok(Some((bytes, files))) = measured else {
+            return Ok(Some(format!("the disk is full: {lack}")));
+        };
         let in_containers = containers.written_bytes().await;
         let bytes = bytes.saturating_add(in_containers);
         // The layers of containers can be on another disk, whose earlier state is unknown.
@@ -82,21 +85,23 @@ impl DiskAtStart {
         Err(Failure::Infra { reason: codes::INFRA_DISK_FULL, message })
     }
 
-    /// Returns the disk usage in bytes and the number of the files that have changed since the start.
-    fn measure_new_files(&self) -> (u64, u64) {
+    /// Returns the disk usage in bytes and the number of the files that have changed since the start, or
+    /// `None` if the agent cannot enter a new directory.
+    fn measure_new_files(&self) -> Option<(u64, u64)> {
+        let is_incomplete = AtomicBool::new(false);
         let (bytes, files) = (AtomicU64::new(0), AtomicU64::new(0));
         let opened = self.directories.iter().map(|path| ConfinedDir::open_without_links(path));
         for directory in opened.flatten() {
-            // Files that cannot be measured count as those of others.
             let _ = walk(&descriptor_path(&directory), &|file| {
                 if file.metadata.ctime() >= self.time_s {
                     bytes.fetch_add(file.metadata.blocks().saturating_mul(512), Ordering::Relaxed);
                     files.fetch_add(1, Ordering::Relaxed);
+                    is_incomplete.fetch_or(file.is_closed, Ordering::Relaxed);
                 }
                 true
             });
         }
-        (bytes.into_inner(), files.into_inner())
+        (!is_incomplete.into_inner()).then(|| (bytes.into_inner(), files.into_inner()))
     }
 }
 
