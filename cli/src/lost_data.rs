@@ -1,6 +1,7 @@
 //! Keeps a coordinator that has lost its data from creating a new cluster at its old address.
 
 use std::fs;
+use std::net::IpAddr;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::time::Duration;
@@ -69,8 +70,14 @@ pub async fn check_address_is_unused(
             terminal::note(&format!("warning: cannot write {}: {error}", file.display()));
         }
     }
-    let reason = format!("another coordinator expects a member of its cluster at {url}");
-    Err(refuse(data_dir, &reason, &format!("stop the old cluster and delete {}", file.display())))
+    let sender = fs::read_to_string(&file).ok().and_then(|text| text.trim().parse::<IpAddr>().ok());
+    let sender = sender.map_or("another coordinator".to_owned(), |ip| format!("a client at {ip}"));
+    let reason = format!("{sender} expects a member of its cluster at {url}");
+    let to_create = format!(
+        "delete {}, and either stop that client or use `tenon cluster init --data-dir`",
+        file.display()
+    );
+    Err(refuse(data_dir, &reason, &to_create))
 }
 
 /// `to_create` says how to create a new cluster nevertheless.
