@@ -7,7 +7,7 @@ use tenon_task::failure::Failure;
 use crate::codes;
 
 /// Parts of the errors that a task causes with its user, working directory, memory limit or image.
-const TASK_ERRORS: [&str; 13] = [
+const TASK_ERRORS: [&str; 14] = [
     "unable to find user",
     "unable to find group",
     "no matching entries in",
@@ -15,6 +15,7 @@ const TASK_ERRORS: [&str; 13] = [
     "unmapped gid",
     "chdir",
     "cannot mkdir",
+    "not a directory",
     "workdir \"",
     "oom-killed",
     "unable to set memory limit",
@@ -23,8 +24,7 @@ const TASK_ERRORS: [&str; 13] = [
     "invalid reference format",
 ];
 /// Parts of the OCI runtime's errors for a mount point or an ID that does not fit the image.
-const TASK_RUNTIME_ERRORS: [&str; 9] = [
-    "not a directory",
+const TASK_RUNTIME_ERRORS: [&str; 8] = [
     "is a directory",
     "file exists",
     "file name too long",
