@@ -23,11 +23,23 @@ fn snapshots_artifacts_and_test_reports_contain_private_files() {
     make["taskSpec"]["metadata"] = json!({"annotations": {
         "tenon.dev/artifacts": "out", "tenon.dev/test-reports": "**/*.tap",
     }});
-    let tasks = [make, task("here", &["make"], SHOW), task("there", &["here"], SHOW)];
-    let places = [("make", "a1"), ("here", "a1"), ("there", "a2")].map(|(task, agent)| {
-        let selector = json!({"nodeSelector": {"kubernetes.io/hostname": agent}});
-        json!({"pipelineTaskName": task, "podTemplate": selector})
-    });
+    let as_user = |mut task: Value| {
+        task["taskSpec"]["steps"][0]["securityContext"] = json!({"runAsUser": 1234});
+        task
+    };
+    let tasks = [
+        make,
+        task("here", &["make"], SHOW),
+        as_user(task("user", &["here"], "umask 077; mkdir own; echo mine > own/file")),
+        task("there", &["user"], SHOW),
+        as_user(task("user-again", &["there"], "touch own/new; cat own/file")),
+    ];
+    let places =
+        [("make", "a1"), ("here", "a1"), ("user", "a1"), ("there", "a2"), ("user-again", "a2")]
+            .map(|(task, agent)| {
+                let selector = json!({"nodeSelector": {"kubernetes.io/hostname": agent}});
+                json!({"pipelineTaskName": task, "podTemplate": selector})
+            });
     let run = json!({
         "apiVersion": "tekton.dev/v1",
         "kind": "PipelineRun",
@@ -41,7 +53,8 @@ fn snapshots_artifacts_and_test_reports_contain_private_files() {
 
     let output = fleet.run(&run.to_string(), &["-o", "json"]).expect(0);
 
-    assert_eq!(output.log(), [["program", "locked", "700", "600", "0"]; 2].concat());
+    let shown = &["program", "locked", "700", "600", "0"][..];
+    assert_eq!(output.log(), [shown, shown, &["mine"]].concat());
     let events = output.events();
     let made = events.iter().find(|event| event["kind"] == "task-end").unwrap();
     assert_eq!(made["tests"]["passed"], 1, "{made}");

@@ -43,6 +43,8 @@ pub enum CacheAction {
     Apply(Adaptation),
     /// Sets the modification times of files in a workspace, in nanoseconds since the Unix epoch.
     SetTimes(Vec<(PathBuf, i64)>),
+    /// Sets the owners of files in a workspace that no step mounts, with the IDs that steps see.
+    SetOwners(Vec<(PathBuf, Ids)>),
 }
 
 /// The differences between the attempt that has saved a cache and the attempt that uses it.
@@ -191,6 +193,13 @@ impl CacheAction {
                     e.i64(*time);
                 });
             }
+            CacheAction::SetOwners(owners) => {
+                e.u8(4);
+                e.list(owners, |e, (path, ids)| {
+                    encode_path(e, path);
+                    encode_ids(e, *ids);
+                });
+            }
         }
     }
 
@@ -204,6 +213,7 @@ impl CacheAction {
                 times: TimeShift { saved: d.i64()?, limit: d.i64()? },
             }),
             3 => CacheAction::SetTimes(d.list(|d| Ok((decode_path(d)?, d.i64()?)))?),
+            4 => CacheAction::SetOwners(d.list(|d| Ok((decode_path(d)?, decode_ids(d)?)))?),
             _ => return Err(DecodeError("unknown action")),
         })
     }

@@ -48,6 +48,7 @@ fn run_job(data_dir: &Path, job: &Path) -> io::Result<()> {
             CacheAction::Take => cache.take()?,
             CacheAction::Apply(adaptation) => cache.apply(adaptation)?,
             CacheAction::SetTimes(times) => set_times(&cache.directory, times)?,
+            CacheAction::SetOwners(owners) => cache.set_owners(owners)?,
         }
     }
     Ok(())
@@ -102,6 +103,14 @@ impl Cache<'_> {
     fn take(&self) -> io::Result<()> {
         walk(&self.directory, &mut |_, handle, found| {
             if found.uid() == self.agent.0 { Ok(()) } else { self.give_to_agent(handle, found) }
+        })
+    }
+
+    fn set_owners(&self, owners: &[(PathBuf, Ids)]) -> io::Result<()> {
+        self.require_root()?;
+        let shift = |id: u32| Some(id.saturating_add(self.job.id_offset));
+        owners.iter().try_for_each(|(path, (user, group))| {
+            with_handle(&self.directory, path, |handle| lchown(handle, shift(*user), shift(*group)))
         })
     }
 

@@ -11,7 +11,7 @@ use tenon_task::cache_support::IdMapping;
 const JOB_FILE: &str = "job";
 
 /// Executes actions on directories of the agent. `scratch` is a directory for the instructions.
-pub(super) async fn run_job(
+pub(crate) async fn run_job(
     backend: &dyn Backend,
     ids: IdMapping,
     scratch: &Path,

@@ -22,6 +22,8 @@ mod sources;
 mod step_changes;
 mod store;
 
+pub(crate) use job::run_job;
+
 use std::path::Path;
 use std::sync::Arc;
 

@@ -10,6 +10,7 @@
 mod downloads;
 mod marker;
 mod notes;
+mod owners;
 mod removal;
 mod transfers;
 mod unsaved;
@@ -406,12 +407,16 @@ impl ClaimStore {
                 let id: SnapshotId = snapshot.parse().map_err(|_| ClaimError::BadName)?;
                 sink.progress(&format!("restoring workspace {}", claim_use.name), 0, 0);
                 // After a reboot, a home is still the last copy if its snapshot is lost.
-                if kind != Kind::Copy && wanted.has_same_version(&dir) {
-                    Some(self.restore_beside(id, &dir, sink, cancel).await?)
+                let (transfer, owners) = if kind != Kind::Copy && wanted.has_same_version(&dir) {
+                    self.restore_beside(id, &dir, sink, cancel).await?
                 } else {
                     Marker::remove(&dir)?;
-                    Some(self.restore(id, (&dir, kind), sink, cancel).await?)
+                    self.restore(id, (&dir, kind), sink, cancel).await?
+                };
+                if let Err(why) = owners::restore(backend, &dir, owners).await {
+                    sink.note(&format!("warning: workspace {}: {why}", claim_use.name)).await;
                 }
+                Some(transfer)
             }
             Some(From::OnlyHere(_)) | None => return Err(ClaimError::Lost),
         };

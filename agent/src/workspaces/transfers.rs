@@ -15,10 +15,10 @@ use tenon_task::private_files::restore_attributes;
 use tenon_task::transfers::{Patience, Purpose, millis};
 
 use super::downloads::CachedSource;
+use super::owners::{MAX_PORTABLE_ID, Owners};
 use super::{ClaimError, ClaimStore, marker};
 
-const OWNERS_NEEDED: &str =
-    "some files are private to a user whom an agent without root cannot restore as their owner";
+const OWNERS_NEEDED: &str = "some files are private to a user whose ID only exists on this agent";
 
 impl ClaimStore {
     fn open_transfer(&self, patience: &Patience) -> Arc<CachedSource> {
@@ -26,14 +26,14 @@ impl ClaimStore {
     }
 
     /// Makes a directory equal to a snapshot. A copy is not synced, because no task uses it after a
-    /// reboot.
+    /// reboot. Also returns the owners in a home that the agent has not been allowed to set.
     pub(super) async fn restore(
         &self,
         id: SnapshotId,
         (dir, kind): (&Path, Kind),
         sink: &dyn Sink,
         cancel: &Cancel,
-    ) -> Result<Transfer, ClaimError> {
+    ) -> Result<(Transfer, Owners), ClaimError> {
         let began = Instant::now();
         // The agent cannot change files of other users, so the directory is created again.
         if user() != 0 {
@@ -49,14 +49,17 @@ impl ClaimStore {
             let index = SnapshotIndex::load(&file);
             let restored = tenon_blobs::restore(id, &to, &*chunks, index.as_ref(), &options)?;
             restored.index.store(&file)?;
-            Ok(restored.bytes)
+            if user() == 0 || kind == Kind::Copy {
+                return Ok((restored.bytes, Vec::new()));
+            }
+            Ok((restored.bytes, tenon_blobs::list_other_owners(id, &*chunks, &options)?))
         });
-        let bytes = restored.await.map_err(|error| match error {
+        let (bytes, owners) = restored.await.map_err(|error| match error {
             Error::Cancelled => ClaimError::Stopped,
             error => ClaimError::Restore(error),
         })?;
         let (snapshot, new_bytes) = (id.to_string(), source.downloaded_bytes());
-        Ok(Transfer { snapshot, bytes, new_bytes, duration_ms: millis(began) })
+        Ok((Transfer { snapshot, bytes, new_bytes, duration_ms: millis(began) }, owners))
     }
 
     /// Like [`ClaimStore::restore`], but leaves the directory unchanged if the restore fails.
@@ -67,7 +70,7 @@ impl ClaimStore {
         dir: &Path,
         sink: &dyn Sink,
         cancel: &Cancel,
-    ) -> Result<Transfer, ClaimError> {
+    ) -> Result<(Transfer, Owners), ClaimError> {
         let new = marker::beside(dir, "new");
         let restored = self.restore(id, (&new, Kind::Home), sink, cancel).await;
         if restored.is_err() {
@@ -144,10 +147,13 @@ impl ClaimStore {
 }
 
 /// Returns the editor that saves private files as the steps have left them. It sets `needs_owners` if
-/// the step that has created such a file could not read it with another owner.
+/// no other agent could restore the owner of such a file.
 fn private_attributes(needs_owners: Arc<AtomicBool>) -> MetaEditor {
     MetaEditor::new(move |meta, is_directory| {
-        if restore_attributes(meta, is_directory) && ![0, user()].contains(&meta.uid) {
+        if restore_attributes(meta, is_directory)
+            && meta.uid > MAX_PORTABLE_ID
+            && meta.uid != user()
+        {
             needs_owners.store(true, Ordering::Relaxed);
         }
     })

@@ -17,6 +17,7 @@
 mod entry;
 mod fetch;
 mod list;
+mod owners;
 mod selection;
 mod shared;
 mod target;
@@ -37,6 +38,7 @@ use crate::manifest::{ManifestReader, Meta, Record, Segment};
 use crate::{ChunkId, ChunkStore, Error, Options, Result, SnapshotId, SnapshotIndex, sys};
 use entry::EntryWriter;
 pub use list::{Entry, Listing, list, list_first};
+pub use owners::list_other_owners;
 use selection::Selection;
 use shared::RestoreContext;
 
