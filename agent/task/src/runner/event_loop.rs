@@ -11,7 +11,7 @@ use futures_util::stream::{BoxStream, FuturesUnordered, StreamExt as _};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use super::full_disk::DiskAtStart;
+use super::full_disk::{DiskAtStart, FullDisk};
 use super::shared_containers::backend_indexes;
 use super::{ContainerEvent, Containers, Signal};
 use crate::failure::Failure;
@@ -106,6 +106,8 @@ pub(super) struct ContainerLoop<'a, C> {
     /// The time at which the latest step has ended, by the clock of the containers.
     pub last_step_end_ms: Option<i64>,
     pub disk_at_start: DiskAtStart,
+    /// The first disk that has been full since the start.
+    pub full_disk: Option<FullDisk>,
 }
 
 /// The result of a background task in a running attempt, such as starting a container.
@@ -118,6 +120,7 @@ enum FinishedWork {
     ToKill(usize),
     /// The attempt must end, because one of its directories is too large.
     Evicted(PodRefusal),
+    DiskFull(FullDisk),
 }
 
 impl<'a, C: Containers> ContainerLoop<'a, C> {
@@ -170,6 +173,8 @@ impl<'a, C: Containers> ContainerLoop<'a, C> {
         let size_checks = plan.size_limits.iter();
         let size_checks = size_checks
             .map(|limit| limit.wait_until_exceeded("task").map(FinishedWork::Evicted).boxed());
+        let disk_at_start = DiskAtStart::measure(&attempt.dir, plan);
+        let disk_check = disk_at_start.clone().wait_until_full(backend).map(FinishedWork::DiskFull);
         Ok(ContainerLoop {
             backend,
             attempt,
@@ -180,7 +185,7 @@ impl<'a, C: Containers> ContainerLoop<'a, C> {
             token_warning: &plan.token_warning,
             record_events,
             events: backend.events(),
-            work: size_checks.collect(),
+            work: size_checks.chain([disk_check.boxed()]).collect(),
             to_start,
             starting: Vec::new(),
             gate_open,
@@ -189,7 +194,8 @@ impl<'a, C: Containers> ContainerLoop<'a, C> {
             killing: false,
             sidecars_until: None,
             last_step_end_ms: None,
-            disk_at_start: DiskAtStart::measure(&attempt.dir, plan),
+            disk_at_start,
+            full_disk: None,
         })
     }
 
@@ -342,6 +348,7 @@ impl<'a, C: Containers> ContainerLoop<'a, C> {
                 self.send_signals(members).await;
             }
             FinishedWork::Ready(index) => self.mark_ready(index)?,
+            FinishedWork::DiskFull(full) => self.full_disk = Some(full),
             FinishedWork::Evicted(refusal) => return Err(refusal.into()),
             FinishedWork::ToEnd(index) => {
                 self.containers[index].own_signal.get_or_insert(Signal::Term);

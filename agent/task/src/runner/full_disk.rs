@@ -4,6 +4,7 @@
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
 use tenon_confined::{ConfinedDir, descriptor_path};
 use tenon_entrypoint::lent::walk;
@@ -21,6 +22,30 @@ use crate::task_files::WritableMounts;
 /// a program that fails often deletes its temporary files.
 const MIN_FREE_BYTES: u64 = 8 << 20;
 const MIN_FREE_INODES: u64 = 32;
+/// The interval at which the disks are examined while steps run.
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A disk that was full while the steps ran. The text names it.
+pub(super) enum FullDisk {
+    /// The task has filled it, or may have done so.
+    ByTask(String),
+    ByOthers(String),
+}
+
+impl FullDisk {
+    /// Returns the message for a step that has failed, or the failure that replaces the step's.
+    pub fn explain(self, step: &str) -> Result<String, Failure> {
+        let lack = match self {
+            FullDisk::ByTask(message) => return Ok(message),
+            FullDisk::ByOthers(lack) => lack,
+        };
+        let message = format!(
+            "{lack}, so the failure of the step {step} does not count; delete files there, or use \
+             a larger disk"
+        );
+        Err(Failure::Infra { reason: codes::INFRA_DISK_FULL, message })
+    }
+}
 
 /// The state of the agent's disk before the steps of an attempt.
 #[derive(Clone)]
@@ -47,24 +72,34 @@ impl DiskAtStart {
         DiskAtStart { free_bytes, free_inodes, was_full, time_s: now_ms() / 1000 - 1, directories }
     }
 
-    /// Examines the disks after `step` has failed. If the task has filled one, returns a message for
-    /// the step. If something else has, returns the failure that replaces the step's.
-    pub async fn explain(
-        &self,
-        step: &str,
-        containers: &impl Containers,
-    ) -> Result<Option<String>, Failure> {
+    /// Waits until one of the disks is full. A step can fail long after a write has failed.
+    pub async fn wait_until_full(self, containers: &impl Containers) -> FullDisk {
+        tokio::time::sleep(SAMPLE_INTERVAL).await;
         let paths = containers.disk_paths().await;
-        let Some(lack) = paths.iter().find_map(|path| describe_lack(path)) else { return Ok(None) };
+        loop {
+            if let Some(full) = self.examine(&paths, containers).await {
+                return full;
+            }
+            tokio::time::sleep(SAMPLE_INTERVAL).await;
+        }
+    }
+
+    /// Returns who has filled the disk of one of `paths`, or `None` if all have free space.
+    pub async fn examine(
+        &self,
+        paths: &[PathBuf],
+        containers: &impl Containers,
+    ) -> Option<FullDisk> {
+        let lack = paths.iter().find_map(|path| describe_lack(path))?;
         // The steps have started on this disk, so it may not have affected them.
         if self.was_full {
-            return Ok(Some(format!("the disk is full: {lack}")));
+            return Some(FullDisk::ByTask(lack));
         }
         let start = self.clone();
         let measured = tokio::task::spawn_blocking(move || start.measure_new_files()).await;
         // The task may have filled the disk, and its files would then block its next placement.
         let Ok(Some((bytes, files))) = measured else {
-            return Ok(Some(format!("the disk is full: {lack}")));
+            return Some(FullDisk::ByTask(lack));
         };
         let in_containers = containers.written_bytes().await;
         let bytes = bytes.saturating_add(in_containers);
@@ -76,13 +111,9 @@ impl DiskAtStart {
             || self.free_inodes > 0 && files > self.free_inodes / 2
         {
             let size = format_size(bytes);
-            return Ok(Some(format!("the disk is full: {lack}, because the task wrote {size}")));
+            return Some(FullDisk::ByTask(format!("{lack}, because the task wrote {size}")));
         }
-        let message = format!(
-            "the disk is full: {lack}, so the failure of the step {step} does not count; delete \
-             files there, or use a larger disk"
-        );
-        Err(Failure::Infra { reason: codes::INFRA_DISK_FULL, message })
+        Some(FullDisk::ByOthers(lack))
     }
 
     /// Returns the disk usage in bytes and the number of the files that have changed since the start, or
@@ -115,5 +146,5 @@ fn describe_lack(path: &Path) -> Option<String> {
     } else {
         return None;
     };
-    Some(format!("{} has no free {lack}", path.display()))
+    Some(format!("the disk is full: {} has no free {lack}", path.display()))
 }

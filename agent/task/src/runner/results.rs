@@ -172,8 +172,11 @@ impl<C: Containers> ContainerLoop<'_, C> {
         let ContainerState { backend_index, plan, .. } = self.containers[index];
         let is_first_failure = ended.ending == Ending::Error && self.attempt.failed.get().is_none();
         if is_first_failure && !plan.is_sidecar() && !self.stopping && !self.killing {
-            let explanation = self.disk_at_start.explain(&plan.name, self.backend).await?;
-            ended.message = explanation.unwrap_or(ended.message);
+            let paths = self.backend.disk_paths().await;
+            let full = self.disk_at_start.examine(&paths, self.backend).await;
+            if let Some(full) = full.or(self.full_disk.take()) {
+                ended.message = full.explain(&plan.name)?;
+            }
         }
         if self.members(backend_index).last() == Some(&index) {
             self.backend.mark_as_ended(backend_index);
