@@ -91,7 +91,7 @@ const MESSAGES: &[(&str, &str)] = &[
         "*Run cancelled as the PipelineRun it belongs to has been cancelled.",
         "the run was cancelled",
     ),
-    ("*Run cancelled as the PipelineRun it belongs to has timed out.", "the run timed out"),
+    ("*Run cancelled as the PipelineRun it belongs to has timed out.*", "the run timed out$2"),
     ("Error retrieving pipeline for pipelinerun *: *", "cannot load the Pipeline: $$"),
     (
         "Pipeline * can't be Run; it contains * that don't exist: Couldn't retrieve * \"*\": *",

@@ -57,7 +57,7 @@ fn a_timeout_while_the_cluster_cannot_start_the_task_names_the_cause() {
         assert_eq!(sim.engine.outcome(sim.run).expect("the end").status, status);
         let (_, reason, message) = sim.task_condition("pr-t");
         assert_eq!(reason, "TaskRunTimeout");
-        assert_eq!(message.ends_with("the cause"), status == Status::InfraFailed, "{message}");
+        assert_eq!(message.contains("the cause"), status == Status::InfraFailed, "{message}");
     }
 }
 

@@ -135,15 +135,20 @@ impl TaskRunState {
         }
     }
 
-    /// Turns a timeout into an infrastructure failure if the cluster could not start the attempt.
+    /// Adds the cause to a timeout if the cluster could not start the attempt. The task's own timeout
+    /// then becomes an infrastructure failure.
     fn blame_wait(&self, ctx: &Context<'_>, verdict: TaskRunOutcome) -> TaskRunOutcome {
-        let is_timeout = verdict.kind == TaskRunOutcomeKind::TimedOut;
+        let is_timeout = verdict.kind.event_status() == Status::Timeout;
         let Some(waits) = self.attempt.waits.as_ref().filter(|_| is_timeout) else {
             return verdict;
         };
-        let message = format!("{}, while it waited: {}", verdict.message, waits.message);
+        let message = format!("{} (it was still waiting: {})", verdict.message, waits.message);
         let blamed = Cause::Wait(&waits.reason).outcome(ctx, &verdict.reason, message);
-        if blamed.kind == TaskRunOutcomeKind::Infra { blamed } else { verdict }
+        match (blamed.kind, verdict.kind) {
+            (TaskRunOutcomeKind::Infra, TaskRunOutcomeKind::TimedOut) => blamed,
+            (TaskRunOutcomeKind::Infra, kind) => TaskRunOutcome { kind, ..blamed },
+            _ => verdict,
+        }
     }
 
     /// Ends the TaskRun as an infrastructure failure, because no coordinator will continue the run.
