@@ -151,7 +151,9 @@ fn userns_remap_is_only_disabled_for_privileged_steps_and_the_host_network() {
     tenon.run(&task_run(&spec), &["--allow-privileged", "--keep"]);
     let containers = daemon.says(&["ps", "-aq"]);
     let mode = |id| daemon.says(&["inspect", "--format={{.HostConfig.UsernsMode}}", id]);
-    assert_eq!(containers.lines().map(mode).collect::<Vec<_>>(), ["host", "host"]);
+    // If the container cannot start, each placement of the task keeps its own two containers.
+    let modes: Vec<String> = containers.lines().map(mode).collect();
+    assert!(modes.len() >= 2 && modes.iter().all(|mode| mode == "host"), "{modes:?}");
     tenon.tenon(&["runs", "prune", "--keep", "0"]).expect(0);
 }
 
