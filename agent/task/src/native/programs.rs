@@ -50,7 +50,7 @@ impl NativeImageFiles {
         // This path also works if the file was replaced. `/proc/self/exe` would refer to the
         // dynamic loader that lists the libraries.
         let own = format!("/proc/{}/exe", std::process::id());
-        all.add_program(NATIVE_PROGRAM.into(), own.into());
+        all.add_program(Path::new(NATIVE_PROGRAM), own.into());
         if let Some(git) = in_path("git") {
             let said = Command::new(&git).arg("--exec-path").output().map(|said| said.stdout);
             let helpers = String::from_utf8(said.unwrap_or_default()).unwrap_or_default();
@@ -58,19 +58,19 @@ impl NativeImageFiles {
             // A script that wraps Git needs files that are not in the image.
             let wrapped = Some(helpers.join("git")).filter(|program| program.is_file());
             let program = wrapped.filter(|_| elf::read(&git).is_err()).unwrap_or(git);
-            all.add_program("/usr/bin/git".into(), program);
+            all.add_program(Path::new("/usr/bin/git"), program);
             if let Some(prefix) = helpers.ancestors().nth(2) {
                 PREFIX_FILES.iter().for_each(|file| all.add_optional(&prefix.join(file)));
             }
             for helper in GIT_HELPERS.iter().map(|name| helpers.join(name)) {
-                all.add_program(helper.clone(), helper);
+                all.add_program(&helper, helper.clone());
             }
             if let Some(lfs) = in_path("git-lfs") {
-                all.add_program("/usr/bin/git-lfs".into(), lfs);
+                all.add_program(Path::new("/usr/bin/git-lfs"), lfs);
             }
             for (name, at) in [("sh", "/bin/sh"), ("ssh", "/usr/bin/ssh")] {
                 if let Some(program) = in_path(name) {
-                    all.add_program(at.into(), program);
+                    all.add_program(Path::new(at), program);
                 }
             }
         }
@@ -80,12 +80,12 @@ impl NativeImageFiles {
 
     fn add_optional(&mut self, path: &Path) {
         if path.is_file() && File::open(path).is_ok() {
-            self.add(path.to_owned(), path.to_owned());
+            self.add(path, path.to_owned());
         }
     }
 
-    fn add(&mut self, at: PathBuf, from: PathBuf) {
-        let at = normalize(&at);
+    fn add(&mut self, at: &Path, from: PathBuf) {
+        let at = normalize(at);
         let is_known = self.0.iter().any(|(known, _)| *known == at);
         if !is_known && fs::metadata(&from).is_ok_and(|found| found.is_file()) {
             self.0.push((at, from));
@@ -93,7 +93,7 @@ impl NativeImageFiles {
     }
 
     /// Adds a program, and its libraries at the paths where the loader of the image looks for them.
-    fn add_program(&mut self, at: PathBuf, from: PathBuf) {
+    fn add_program(&mut self, at: &Path, from: PathBuf) {
         // The loader resolves `$ORIGIN` to the directory of the real file.
         let real = fs::canonicalize(&from).unwrap_or_else(|_| from.clone());
         let libraries = libraries(&real);
@@ -102,21 +102,21 @@ impl NativeImageFiles {
             .iter()
             .flat_map(|libc| NAME_SERVICE_LIBRARIES.map(|name| libc.with_file_name(name)))
         {
-            self.add(beside.clone(), beside);
+            self.add(&beside, beside.clone());
         }
         let search_path = std::env::var_os("LD_LIBRARY_PATH").unwrap_or_default();
         for library in &libraries {
             if let Some(below) = real.parent().and_then(|origin| library.strip_prefix(origin).ok())
             {
-                self.add(at.with_file_name(below), library.clone());
+                self.add(&at.with_file_name(below), library.clone());
             }
             // Steps do not get this variable, but the loader always searches the directory of libc.
             if std::env::split_paths(&search_path).any(|dir| library.parent() == Some(&dir))
                 && let Some((libc, name)) = libc.zip(library.file_name())
             {
-                self.add(libc.with_file_name(name), library.clone());
+                self.add(&libc.with_file_name(name), library.clone());
             }
-            self.add(library.clone(), library.clone());
+            self.add(library, library.clone());
         }
         self.add(at, from);
     }

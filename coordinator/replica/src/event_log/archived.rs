@@ -10,6 +10,9 @@ use crate::error::{Error, Result};
 /// Number of bytes of the event log that are compared with the archive at a time.
 const COMPARISON_BYTES: usize = 1 << 20;
 
+/// Records with their indexes.
+type Records = Vec<(u64, Arc<[u8]>)>;
+
 /// Consecutive records whose objects in the archive are missing or damaged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Gap {
@@ -52,7 +55,7 @@ impl ArchivedRecords {
 
     /// Reads archived records starting at index `from`, without crossing into the next archive
     /// part or segment. The result is empty if that record is not archived.
-    fn read(&self, from: u64, max_bytes: usize) -> Result<Vec<(u64, Arc<[u8]>)>, ArchiveError> {
+    fn read(&self, from: u64, max_bytes: usize) -> Result<Records, ArchiveError> {
         let Some(archive) = self.archive.get() else { return Ok(Vec::new()) };
         let shelf = lock(&self.shelves).iter().find(|shelf| from < shelf.until).cloned();
         let Some(shelf) = shelf else { return Ok(Vec::new()) };
