@@ -84,7 +84,8 @@ fn agents_exchange_their_files_through_the_bucket() {
     cluster.run(&check_on("a2", "unchanged"));
     let mut requests = cluster.gateway.take_requests();
     requests.retain(|request| !request.contains("/probes/"));
-    assert!(requests.len() <= 10, "{requests:#?}");
+    // The regular check for lost files can add a request for each snapshot.
+    assert!(requests.len() <= 16, "{requests:#?}");
 
     move_cached_directory(&cluster);
     assert!(cluster.count_requests("snapshot_commit") >= 5.0);

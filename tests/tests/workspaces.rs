@@ -328,36 +328,29 @@ impl Drop for Mounted {
 }
 
 #[test]
-fn coordinators_without_room_for_workspaces_leave_them_where_they_are() {
+fn a_task_ends_as_infrafailed_if_the_coordinators_run_out_of_room_for_its_workspace() {
     let tenon = Tenon::host().allowing_its_directory();
-    // The disks are smaller than the space that coordinators always keep free.
-    let _full =
-        ["c1", "c2", "c3"].map(|node| Mounted::tmpfs(tenon.dir().join(node).join("blobs"), "64m"));
+    let disks =
+        ["c1", "c2", "c3"].map(|node| Mounted::tmpfs(tenon.dir().join(node).join("blobs"), "4g"));
     let fleet = Fleet::start_on(tenon, 3, &SHORT);
-    let ignoring_failure = |specs: &str| {
-        pipeline(&fleet, specs, ":")
-            .replace("- name: make", "- name: make\n      onError: continue")
-    };
-    let events = fleet.run(&ignoring_failure("[]"), &["-o", "json"]).expect(3).events();
-    assert_eq!(lines(&events, "use"), SEEN);
-    let make = ends(&events, "make")[0];
-    assert_eq!(make["reason"], "WorkspaceNotSaved");
-    assert_eq!(make["status"], "infrafailed");
-    let told = make["workspaces"][0]["message"].as_str().unwrap();
-    assert!(told.contains("[overloaded/blobs-full]"), "{told}");
-    // A task that must run on another agent waits, and its status gives the reason.
-    let specs = format!("[{{pipelineTaskName: use, {}}}]", on("a2"));
-    let (mut child, out) = fleet.start_run(&ignoring_failure(&specs), &[]);
+    let more = "until [ -e /shared/go ]; do sleep 0.1; done; head -c 100000 /dev/urandom > new";
+    let (child, out) = fleet.start_run(&pipeline(&fleet, "[]", more), &[]);
     let _guard = KillOnPanic(child.id());
-    let mut other = fleet.agent("a2");
-    wait_until("the reason", || saw(&out, "not have the run's volume"));
-    assert_eq!(
-        ends(&fleet.ask(&["events", "--kind", "task-end"]).expect(0).events(), "use").len(),
-        1
-    );
-    child.kill().unwrap();
-    child.wait().unwrap();
-    other.kill();
+    wait_until("the last task", || saw(&out, SEEN[5]));
+
+    // The disks become smaller than the space that coordinators always keep free.
+    for Mounted(dir) in &disks {
+        let shrunk = Command::new("mount").args(["-o", "remount,size=200m"]).arg(dir).status();
+        assert!(shrunk.unwrap().success());
+    }
+    fs::write(fleet.tenon.dir().join("shared/go"), "").unwrap();
+
+    let events = end(child, &out, 3);
+    let used = ends(&events, "use")[0];
+    assert_eq!(used["reason"], "WorkspaceNotSaved");
+    assert_eq!(used["status"], "infrafailed");
+    let told = used["workspaces"][0]["message"].as_str().unwrap();
+    assert!(told.contains("[overloaded/blobs-full]"), "{told}");
 }
 
 /// A manifest whose first task uses two local directories. The second task uses a part of the first

@@ -299,7 +299,7 @@ fn a_failed_image_pull_is_an_error() {
     std::thread::spawn(move || registry.incoming().for_each(drop));
     let yaml = super::PIPELINE.replace("busybox", &format!("'{image}'"));
     let yaml = yaml.replace("retries: 1", "retries: 0");
-    Tenon::docker().run(&yaml, &["--otlp-endpoint", &url]).expect(5);
+    Tenon::docker().run(&yaml, &["--otlp-endpoint", &url]).expect(3);
 
     let spans = received.all();
     for name in ["prepare", &format!("pull {image}")] {
