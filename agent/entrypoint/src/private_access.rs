@@ -1,7 +1,7 @@
 //! The access control list (ACL) that lets an agent without root read a private file of a step.
 //!
-//! The file keeps its owner, and the ACL determines its original mode. Nothing must therefore be
-//! stored to undo the change, or to save the file as the step has left it.
+//! The file keeps its owner, and its original mode can be computed from the ACL. The agent therefore
+//! needs no record to undo the change, or to save the file as the step has left it.
 
 use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt as _;

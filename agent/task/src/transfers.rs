@@ -16,7 +16,8 @@ use crate::cancel::Cancel;
 
 /// The maximum time for which a transfer is retried without any progress.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
-/// The same for the files of steps that have ended, which could only be replaced by repeating them.
+/// The maximum time for which the save of an attempt is retried without any progress. It is long,
+/// because the steps would have to run again to replace the files.
 const SAVE_RETRY_TIMEOUT: Duration = Duration::from_secs(600);
 /// The time for which a transfer still waits for the store after its attempt was stopped.
 const STOPPED_TIMEOUT: Duration = Duration::from_secs(10);

@@ -24,7 +24,7 @@ pub const IMAGES: [&str; 3] = ["busybox", "alpine/git", "python"];
 /// The first argument of a trial that runs the tests of `tests/tests/`.
 const TESTS: &str = "--tests";
 
-/// The work to do while an engine runs.
+/// The tests or the command to run on a container engine.
 pub enum Work<'a> {
     /// Runs the tests of this program whose names contain one of the words.
     Tests { program: &'a Path, words: Vec<String> },

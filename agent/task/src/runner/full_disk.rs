@@ -25,7 +25,7 @@ const MIN_FREE_INODES: u64 = 32;
 /// The interval at which the disks are examined while steps run.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A disk that was full while the steps ran. The text names it.
+/// Who has filled a disk while the steps ran. The text is a message that names the disk.
 pub(super) enum FullDisk {
     /// The task has filled it, or may have done so.
     ByTask(String),

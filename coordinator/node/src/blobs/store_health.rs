@@ -22,11 +22,12 @@ use crate::{Handle, MemberNode};
 
 /// The timeout for each request of a probe.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The same after a failure, so that a slow store is not mistaken for a failing one.
+/// The timeout for each request after a failed probe. It is longer, so that a slow store passes.
 const PATIENT_TIMEOUT: Duration = Duration::from_secs(15);
-/// The interval between uploads to a healthy store while runs are active. Each can leave a version.
+/// The interval between uploads to a healthy store while runs are active. In a bucket with
+/// versions, each upload leaves a version behind.
 const UPLOAD_INTERVAL: Duration = Duration::from_secs(20);
-/// The same while no run is active.
+/// The interval between uploads to a healthy store while no run is active.
 const IDLE_UPLOAD_INTERVAL: Duration = Duration::from_secs(60);
 /// The interval between probes of a healthy store.
 const PROBE_INTERVAL: Duration = Duration::from_secs(10);

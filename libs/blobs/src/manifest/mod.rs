@@ -68,9 +68,9 @@ pub(crate) enum Record {
 pub struct Meta {
     /// The permission bits, including the set-ID bits and the sticky bit.
     pub mode: u16,
-    /// The ID of the owner.
+    /// The ID of the user who owns the entry.
     pub uid: u32,
-    /// The ID of the group.
+    /// The ID of the group that owns the entry.
     pub gid: u32,
     /// The modification time, as seconds and nanoseconds.
     pub mtime: (i64, u32),

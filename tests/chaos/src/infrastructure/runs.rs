@@ -19,7 +19,7 @@ use crate::network::output;
 /// The time within which a run must end, including the faults that it waits for.
 const RUN_TIMEOUT: Duration = Duration::from_secs(480);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
-/// The time in seconds after which a user gives up the download of an artifact.
+/// The timeout for downloading an artifact, in seconds.
 const DOWNLOAD_TIMEOUT: &str = "30";
 
 /// Uses the cluster as a user does.

@@ -139,7 +139,7 @@ impl Schedule {
         join_all(tests).await
     }
 
-    /// Injects faults into the store, at even distances between the runs.
+    /// Injects faults into the store, spread evenly over the runs of the test.
     pub async fn break_store(
         &self,
         store: &Arc<Mutex<SeaweedFs>>,
