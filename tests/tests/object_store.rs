@@ -80,12 +80,15 @@ fn agents_exchange_their_files_through_the_bucket() {
     cluster.run(&build_on("a1", "one"));
     assert_eq!(cluster.run(&build_on("a2", "two")), intact(&["one", "two"]));
 
-    cluster.gateway.take_requests();
-    cluster.run(&check_on("a2", "unchanged"));
-    let mut requests = cluster.gateway.take_requests();
-    requests.retain(|request| !request.contains("/probes/"));
-    // The regular check for lost files can add a request for each snapshot.
-    assert!(requests.len() <= 16, "{requests:#?}");
+    // Coordinators also send requests in the background, so the quieter of two runs counts.
+    let requests = ["unchanged", "still-unchanged"].map(|name| {
+        cluster.gateway.take_requests();
+        cluster.run(&check_on("a2", name));
+        let mut requests = cluster.gateway.take_requests();
+        requests.retain(|request| !request.contains("/probes/"));
+        requests
+    });
+    assert!(requests.iter().any(|requests| requests.len() <= 10), "{requests:#?}");
 
     move_cached_directory(&cluster);
     assert!(cluster.count_requests("snapshot_commit") >= 5.0);
