@@ -27,7 +27,8 @@ impl Request {
     }
 
     pub(crate) fn is_form(&self) -> bool {
-        self.header("Content-Type") == Some("application/x-www-form-urlencoded")
+        let media_type = self.header("Content-Type").and_then(|value| value.split(';').next());
+        media_type.map(str::trim) == Some("application/x-www-form-urlencoded")
     }
 
     /// Parses the body. An empty body is `null`, and a form is a map of lists.

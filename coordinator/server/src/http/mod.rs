@@ -115,7 +115,14 @@ fn find_routes(method: &str, path: &str) -> impl Iterator<Item = &'static table:
         });
         is_prefix && segments.next().is_none()
     };
-    table::routes().filter(move |route| route.method == method && matches(route.path))
+    table::routes().filter(move |route| route.method == method && paths_of(route).any(matches))
+}
+
+/// Returns the paths at which a route is served. The webhooks of a listener can have a final slash,
+/// because Tekton's listeners accept any path.
+fn paths_of(route: &table::Route) -> impl Iterator<Item = &'static str> {
+    let is_listener = route.id == listeners::POST_OPERATION;
+    std::iter::once(route.path).chain(is_listener.then_some("/v1/listeners/{namespace}/{name}/"))
 }
 
 /// A function that handles the requests to an HTTP route.
@@ -146,7 +153,9 @@ pub fn router(api: &Api, pages: Router) -> Router {
             move |state: State<Api>, path: Path<HashMap<String, String>>, request: Request| {
                 handle_request(route, state.0, path.0, request)
             };
-        router = router.route(route.path, on(filter, handle));
+        for path in paths_of(route) {
+            router = router.route(path, on(filter, handle));
+        }
     }
     router
         .with_state(api.clone())
