@@ -20,10 +20,11 @@ type Error = Box<dyn std::error::Error>;
 
 /// The sources of the entrypoint: its crate, the crates of this repository that it uses, and the
 /// versions of external crates.
-const INPUTS: [&str; 5] = [
+const INPUTS: [&str; 6] = [
     "../entrypoint/src",
     "../entrypoint/Cargo.toml",
     "../../libs/confined",
+    "../../libs/go-regex",
     "../../tekton/expression",
     "../../Cargo.lock",
 ];

@@ -3,6 +3,7 @@
 //! 3).
 
 use serde::{Deserialize, Serialize};
+use tenon_tekton::when::PatternSyntax;
 
 use crate::event::{Event, Kind};
 use crate::run_context::RunDescription;
@@ -91,6 +92,11 @@ impl EventHeader {
     /// Returns whether the run's tasks can work on copies of their claims.
     pub(crate) fn has_rules_of_generation_17(&self) -> bool {
         self.description.as_ref().and_then(|description| description.generation()) >= Some(17)
+    }
+
+    /// Returns the syntax of the regular expressions in the run's `when` expressions.
+    pub(crate) fn pattern_syntax(&self) -> PatternSyntax {
+        if self.has_rules_of_generation_17() { PatternSyntax::Go } else { PatternSyntax::Rust }
     }
 
     /// See [`crate::run_context::RunContext::is_local`].

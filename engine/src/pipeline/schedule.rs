@@ -35,7 +35,7 @@ impl Run {
         }
         #[cfg(test)]
         if let Some(pipeline) = self.pipeline.as_ref().filter(|p| p.tasks.len() < 64) {
-            pipeline.check_counters(&self.task_runs);
+            pipeline.check_counters(&self.task_runs, self.header.pattern_syntax());
         }
         let dag_done = self.pipeline.as_ref().is_some_and(|p| p.is_dag_done());
         if dag_done && !self.is_halted() {
@@ -86,6 +86,7 @@ impl Run {
                 &self.task_runs,
                 index,
                 stopping,
+                self.header.pattern_syntax(),
                 &self.materials.budget,
             ) {
                 TaskDecision::Wait => {}
@@ -150,8 +151,13 @@ impl Run {
                 aggregate,
                 &self.materials.budget,
             );
-            let fate =
-                skip::decide_finally_task(pipeline, &self.task_runs, index, &self.materials.budget);
+            let fate = skip::decide_finally_task(
+                pipeline,
+                &self.task_runs,
+                index,
+                self.header.pattern_syntax(),
+                &self.materials.budget,
+            );
             if fate != TaskDecision::Skip(SkipReason::Results) {
                 pipeline.finally_start.get_or_insert(now);
             }

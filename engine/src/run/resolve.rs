@@ -185,7 +185,15 @@ pub(super) fn resolve(
         );
         return Err(Rejection::user("PipelineValidationFailed", message));
     }
-    check_tasks(&state.object, original, &spec, &resolved, &materials.flags, budget)?;
+    check_tasks(
+        &state.object,
+        original,
+        &spec,
+        &resolved,
+        &materials.flags,
+        header.pattern_syntax(),
+        budget,
+    )?;
     let mut builds = BTreeMap::new();
     if header.has_rules_of_generation_16() {
         for task in original.tasks.iter().chain(&original.finally) {

@@ -99,9 +99,8 @@ fn matches(meter: Meter) -> RawFunction {
         let mut compiled = compiled.lock().unwrap_or_else(PoisonError::into_inner);
         let pattern = match compiled.entry(pattern.inner().to_owned()) {
             Entry::Occupied(entry) => entry.into_mut(),
-            Entry::Vacant(entry) => {
-                entry.insert(Pattern::new(pattern.inner(), &meter).map_err(|error| failed(&error))?)
-            }
+            Entry::Vacant(entry) => entry
+                .insert(Pattern::from_go(pattern.inner(), &meter).map_err(|error| failed(&error))?),
         };
         let is_match = pattern.is_match(text.inner(), &meter).map_err(|limit| failed(&limit))?;
         Ok(CowVal::owned(CelBool::from(is_match)))

@@ -9,7 +9,7 @@ use regex_automata::Input;
 use regex_automata::hybrid::dfa::{Cache, DFA};
 use regex_automata::nfa::thompson::pikevm::PikeVM;
 use regex_automata::nfa::thompson::{self, NFA, WhichCaptures};
-use tenon_regex_cost::{expansion_operations, steps_per_byte};
+use tenon_regex_cost::{MAX_PATTERN_BYTES, expansion_operations, steps_per_byte};
 
 use crate::{LimitExceeded, Meter};
 
@@ -62,6 +62,11 @@ impl Pattern {
     /// Compiles a regular expression with the syntax of the crate `regex`.
     pub fn new(pattern: &str, meter: &Meter) -> Result<Pattern, PatternError> {
         Pattern::compile(pattern, WhichCaptures::Implicit, meter)
+    }
+
+    /// Compiles a regular expression with the syntax of Go, which CEL and Tekton use.
+    pub fn from_go(pattern: &str, meter: &Meter) -> Result<Pattern, PatternError> {
+        Pattern::new(&translate(pattern), meter)
     }
 
     fn compile(
@@ -172,15 +177,15 @@ impl Pattern {
     }
 }
 
-/// Replaces all matches of a regular expression. In `replacement`, `$1` and `${name}` stand for
-/// groups.
+/// Replaces all matches of a regular expression of Go. In `replacement`, `$1` and `${name}` stand
+/// for groups.
 pub fn replace_matches(
     text: &str,
     pattern: &str,
     replacement: &str,
     meter: &Meter,
 ) -> Result<String, PatternError> {
-    let mut pattern = Pattern::compile(pattern, WhichCaptures::All, meter)?;
+    let mut pattern = Pattern::compile(&translate(pattern), WhichCaptures::All, meter)?;
     let nfa = pattern.nfa.get_nfa();
     let groups = nfa.group_info().all_group_len();
     // The search stores the positions of all groups for each state.
@@ -214,10 +219,18 @@ pub fn replace_matches(
     Ok(result)
 }
 
+/// Translates a pattern of Go, unless it or its longer translation exceeds the limit for patterns.
+fn translate(pattern: &str) -> String {
+    let is_allowed = |text: &str| text.len() <= MAX_PATTERN_BYTES;
+    let translated = is_allowed(pattern).then(|| tenon_go_regex::translate(pattern));
+    translated.filter(|text| is_allowed(text)).unwrap_or_else(|| pattern.to_owned())
+}
+
 fn invalid(error: &dyn std::error::Error) -> PatternError {
     let description = error.source().unwrap_or(error).to_string();
     // The last line describes the error. The lines before it show the position.
-    PatternError::Invalid(description.lines().next_back().unwrap_or_default().trim().to_owned())
+    let last_line = description.lines().next_back().unwrap_or_default().trim();
+    PatternError::Invalid(last_line.trim_start_matches("error: ").to_owned())
 }
 
 #[cfg(test)]

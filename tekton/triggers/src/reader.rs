@@ -125,12 +125,15 @@ pub(crate) struct Reader {
     pub purpose: Purpose,
     /// Limits the cost of parsing CEL expressions.
     pub budget: CostBudget,
+    /// Limits the cost of compiling their regular expressions.
+    pub pattern_budget: CostBudget,
     pub problems: Vec<Problem>,
 }
 
 impl Reader {
     pub fn new(purpose: Purpose) -> Reader {
-        Reader { purpose, budget: CostBudget::new(MAX_EVENT_COST), problems: Vec::new() }
+        let [budget, pattern_budget] = [MAX_EVENT_COST; 2].map(CostBudget::new);
+        Reader { purpose, budget, pattern_budget, problems: Vec::new() }
     }
 
     pub fn report(&mut self, kind: ProblemKind, field: &Field<'_>, message: impl Into<String>) {

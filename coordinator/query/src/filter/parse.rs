@@ -218,7 +218,7 @@ impl Converter<'_> {
                         ));
                     }
                 };
-                let pattern = Pattern::new(&pattern, &self.meter);
+                let pattern = Pattern::from_go(&pattern, &self.meter);
                 let pattern = pattern.map_err(|error| self.error(nodes[1], error.to_string()))?;
                 FilterFunction::Matches(Arc::new(Mutex::new(pattern)), self.search_meter.clone())
             }

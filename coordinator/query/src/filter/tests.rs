@@ -122,8 +122,8 @@ fn errors_contain_the_position_in_the_filter() {
 fn expensive_filters_are_refused() {
     for (filter, limit) in [
         (vec!["string(data)"; 100].join(", "), "limit of 32 calls"),
-        (r"name.matches('(\\w{100}){100}')".to_owned(), "limit of 1048576 bytes"),
-        (vec![r"name.matches('\\w{30}')"; 30].join(", "), "limit of 100,000,000 operations"),
+        (r"name.matches('(\\pL{100}){100}')".to_owned(), "limit of 1048576 bytes"),
+        (vec![r"name.matches('(?u)\\w{30}')"; 30].join(", "), "limit of 100,000,000 operations"),
     ] {
         let error = Filter::new(&format!("name in [{filter}]")).unwrap_err();
         assert!(error.message.contains(limit), "{error}");
@@ -132,8 +132,8 @@ fn expensive_filters_are_refused() {
 
 #[test]
 fn slow_searches_in_all_records_share_one_limit() {
-    // A word boundary next to a character that is not ASCII needs the slow search.
-    let filter = Filter::new(r"name.matches('\\bx{2000}')").unwrap();
+    // A Unicode word boundary next to a character that is not ASCII needs the slow search.
+    let filter = Filter::new(r"name.matches('(?u)\\bx{2000}')").unwrap();
     let name = "ü".repeat(1_000);
     let record = plain_record(&name, &Json::Null);
     assert!(!filter.admits(&record) && filter.check_cost().is_ok());

@@ -156,7 +156,7 @@ fn ignores_all_changes(
 
 /// Parses the regular expression in the annotation `on-comment`.
 pub(super) fn parse_comment_pattern(text: &str, meter: &Meter) -> Result<Pattern, AnnotationError> {
-    Pattern::new(text, meter).map_err(|error| {
+    Pattern::from_go(text, meter).map_err(|error| {
         AnnotationError::new("on-comment", error.to_string(), "for example ^/deploy")
     })
 }

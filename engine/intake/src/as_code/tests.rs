@@ -444,8 +444,8 @@ fn expensive_conditions_name_their_limit() {
     for (name, value, event, limit) in [
         ("on-cel-expression", doubled.as_str(), &event, "limit of 16 MiB for a value"),
         ("on-path-change", &wildcards, &event, "limit of 100,000,000 operations"),
-        ("on-comment", r"\b(é?){2000}x", &comment, "limit of 100,000,000 operations"),
-        ("on-comment", r"(\w{100}){100}", &comment, "limit of 1048576 bytes"),
+        ("on-comment", r"(?u)\b(é?){2000}x", &comment, "limit of 100,000,000 operations"),
+        ("on-comment", r"(\pL{100}){100}", &comment, "limit of 1048576 bytes"),
     ] {
         let error = answer(&annotations(&[(name, value)]), event).unwrap_err();
         assert!(error.message.contains(limit), "{name}: {}", error.message);

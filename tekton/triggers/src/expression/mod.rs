@@ -9,7 +9,9 @@ use std::collections::HashMap;
 use cel::ExecutionError;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use tenon_cel::{EvaluationError, Expression, Library, Meter, with_expression};
+use tenon_cel::{
+    EvaluationError, Expression, Library, Meter, Pattern, PatternError, with_expression,
+};
 
 use crate::evaluate::{Context, Stop};
 use crate::interceptor::{CelInterceptor, SecretRef};
@@ -34,15 +36,26 @@ pub(crate) fn check(field: &Field<'_>, reader: &mut Reader) -> Vec<SecretCompari
         return Vec::new();
     }
     let parsed = with_expression(text, Library::Full, &reader.budget.meter(), |expression| {
-        Ok((expression.external_functions(), expression.calls_of(COMPARE_SECRET)))
+        let patterns = find_literal_patterns(&expression);
+        Ok((expression.external_functions(), expression.calls_of(COMPARE_SECRET), patterns))
     });
-    let (functions, calls) = match parsed {
+    let (functions, calls, patterns) = match parsed {
         Ok(parsed) => parsed,
         Err(error) => {
             reader.invalid(field, shorten(&describe(&error)));
             return Vec::new();
         }
     };
+    if reader.purpose == Purpose::Admission {
+        for pattern in patterns {
+            // An exceeded budget says nothing about the pattern, because a request has its own.
+            if let Err(error @ PatternError::Invalid(_)) =
+                Pattern::from_go(&pattern, &reader.pattern_budget.meter())
+            {
+                reader.invalid(field, format!("{:?}: {error}", shorten(&pattern)));
+            }
+        }
+    }
     for name in functions {
         if name != COMPARE_SECRET && FUNCTIONS.iter().all(|(known, _)| *known != name) {
             reader.unsupported(
@@ -65,6 +78,16 @@ pub(crate) fn check(field: &Field<'_>, reader: &mut Reader) -> Vec<SecretCompari
         });
     }
     comparisons
+}
+
+/// Returns the regular expressions that an expression contains as string literals.
+fn find_literal_patterns(expression: &Expression) -> Vec<String> {
+    let of_matches = expression.calls_of("matches").into_iter();
+    let of_translate = expression.calls_of("translate").into_iter();
+    of_matches
+        .filter_map(|call| call.literals.into_iter().next_back()?)
+        .chain(of_translate.filter_map(|call| call.literals.into_iter().nth_back(1)?))
+        .collect()
 }
 
 /// The inputs of the expressions of one interceptor.

@@ -68,6 +68,15 @@ fn expressions_have_the_functions_of_tekton() {
 }
 
 #[test]
+fn regular_expressions_have_the_syntax_of_go() {
+    let expression = r"[body.ref.matches(r'^[\w-/]+Ét'), body.ref.translate(r'\W', '-')]";
+    assert_eq!(
+        intercept(&overlay(expression), "$(extensions.result)", "push"),
+        r#"[true,"refs-heads-Fix--t-"]"#
+    );
+}
+
+#[test]
 fn later_interceptors_replace_extensions_by_their_first_key() {
     let overlays = |pairs: &[(&str, &str)]| {
         let overlays: Vec<_> =

@@ -13,6 +13,20 @@ fn assert_refused(kind: &str, spec: &str, expected: &str) {
 }
 
 #[test]
+fn an_invalid_literal_pattern_is_refused() {
+    for filter in ["body.ref.matches('(a')", "body.ref.translate('(a', '') == ''"] {
+        let spec = format!(
+            "triggers: [{{template: {{ref: a}}, interceptors: [{{cel: {{filter: \"{filter}\"}}}}]}}]"
+        );
+        assert_refused(
+            "EventListener",
+            &spec,
+            "\"(a\": invalid regular expression: unclosed group",
+        );
+    }
+}
+
+#[test]
 fn invalid_listeners_and_bindings_are_refused() {
     for (spec, expected) in [
         ("{}", "spec: set triggers"),
