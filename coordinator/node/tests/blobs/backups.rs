@@ -1,7 +1,7 @@
 //! Tests of backups during which the cluster deletes files, or has lost them.
 
 use std::fs;
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
 use std::path::Path;
 use std::sync::Once;
@@ -96,17 +96,23 @@ async fn a_backup_names_the_files_that_the_cluster_has_lost() {
 /// The number of requests that [`with_expired_store`] has answered.
 static STORE_REQUESTS: AtomicUsize = AtomicUsize::new(0);
 
-/// Starts an object store in which all objects have expired.
+/// Starts an object store in which all objects have expired. It accepts the uploads of the probes,
+/// because the coordinator would otherwise conclude that the bucket does not exist.
 fn with_expired_store(options: &mut NodeOptions) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     options.blobs = Some(format!("http://{}/files", listener.local_addr().unwrap()));
     std::thread::spawn(move || {
         for mut connection in listener.incoming().flatten() {
-            let lines = BufReader::new(&connection).lines().map_while(Result::ok);
-            lines.take_while(|line| !line.is_empty()).for_each(drop);
+            let mut reader = BufReader::new(&connection);
+            let lines = reader.by_ref().lines().map_while(Result::ok);
+            let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+            let length = head.iter().find_map(|line| line.strip_prefix("content-length: "));
+            let _ = reader.read_exact(&mut vec![0; length.map_or(0, |text| text.parse().unwrap())]);
             STORE_REQUESTS.fetch_add(1, Ordering::Relaxed);
+            let is_upload = head.first().is_some_and(|line| line.starts_with("PUT "));
+            let status = if is_upload { "200 OK\r\netag: \"1\"" } else { "404 Not Found" };
             let response =
-                "HTTP/1.1 404 Not Found\r\ncontent-length: 0\r\nconnection: close\r\n\r\n";
+                format!("HTTP/1.1 {status}\r\ncontent-length: 0\r\nconnection: close\r\n\r\n");
             // After a connection error, the client repeats the request.
             let _ = connection.write_all(response.as_bytes());
         }
