@@ -195,6 +195,53 @@ async fn a_fork_needs_the_permission_of_an_operator_and_gets_no_secrets() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_operator_gives_a_secret_to_the_forks_of_one_trigger() {
+    let triggers =
+        [signed_trigger("review", "Merge Request Hook"), signed_trigger("preview", "Note Hook")];
+    let mut nodes = start(1, json!(triggers)).await;
+    let (node, _duty) = (&nodes[0], process_deliveries(&nodes));
+    let mut agent = TestAgent::dial(&node.url, hello("a", "x")).await.unwrap();
+    let mut next_run_has_secret = async || loop {
+        let Message::Start(start) = agent.hear().await.unwrap() else { continue };
+        agent.succeed(&start.attempt.unwrap()).await;
+        return start.secrets_json.concat().contains("deploy");
+    };
+    let permit = async |change: Value| node.post(&format!("{LISTENER}/permissions"), change).await;
+    let start_fork = async |kind: &'static str, trigger: usize| {
+        let (_, mut body) = request("c1", 7, "open", true);
+        body["object_kind"] = json!("merge_request");
+        let results = results_of(node, &send(node, SECRET, kind, &(kind, body)).await).await;
+        text(&results[trigger]["run"])
+    };
+    let rerun = async |run: &str| {
+        node.wait_for_run_status(run, "succeeded").await;
+        assert_eq!(node.post(&format!("/v1/runs/{run}/rerun"), json!({})).await.status, 201);
+    };
+
+    for invalid in ["previews:deploy", "preview:", "*"] {
+        assert_eq!(permit(json!({"addForkSecrets": [invalid]})).await.status, 400, "{invalid}");
+    }
+    let allowed = permit(json!({"forks": true, "addForkSecrets": ["preview:deploy"]})).await;
+    assert_eq!(allowed.json()["forkSecrets"], json!(["preview:deploy"]));
+    let review = start_fork("Merge Request Hook", 0).await;
+    assert!(!next_run_has_secret().await);
+    rerun(&review).await;
+    assert!(!next_run_has_secret().await, "a rerun gets no Secret of another trigger");
+    let preview = start_fork("Note Hook", 1).await;
+    assert!(next_run_has_secret().await);
+    rerun(&preview).await;
+    assert!(next_run_has_secret().await);
+
+    assert_eq!(
+        permit(json!({"removeForkSecrets": ["deploy"]})).await.json()["forkSecrets"],
+        json!([])
+    );
+    rerun(&preview).await;
+    assert!(!next_run_has_secret().await);
+    stop(&mut nodes).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_run_that_cannot_start_is_a_failed_run_and_starts_after_a_fix() {
     let mut trigger = signed_trigger("push", "Push Hook");
     trigger["template"]["ref"] = json!("broken");

@@ -84,14 +84,25 @@ impl Listener {
         });
         broken.chain(self.omissions.iter().cloned()).collect()
     }
+
+    /// Returns the names under which the outcomes of the triggers appear.
+    pub fn trigger_names(&self) -> BTreeSet<String> {
+        self.triggers.iter().enumerate().map(|(index, trigger)| trigger.shown_name(index)).collect()
+    }
 }
 
 impl Trigger {
     /// `index` is the trigger's position in its listener.
     pub fn outcome(&self, index: usize, result: TriggerResult) -> TriggerOutcome {
-        let trigger =
-            if self.name.is_empty() { format!("triggers[{index}]") } else { self.name.clone() };
-        TriggerOutcome { trigger, namespace: self.namespace.clone(), result }
+        TriggerOutcome {
+            trigger: self.shown_name(index),
+            namespace: self.namespace.clone(),
+            result,
+        }
+    }
+
+    fn shown_name(&self, index: usize) -> String {
+        if self.name.is_empty() { format!("triggers[{index}]") } else { self.name.clone() }
     }
 }
 

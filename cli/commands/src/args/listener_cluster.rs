@@ -56,9 +56,15 @@ pub struct ListenerPermissionsArgs {
     #[arg(long, group = "permission")]
     pub anonymous: bool,
 
-    /// Runs for pull requests from forks; they get no Secrets
+    /// Runs for pull requests from forks, and for comments on pull requests; they only get the Secrets
+    /// of --fork-secret
     #[arg(long, group = "permission")]
     pub forks: bool,
+
+    /// This Secret of the namespace for the runs of --forks, optionally only for one trigger; their
+    /// code can read it; can be repeated
+    #[arg(long, value_name = "[TRIGGER:]SECRET", group = "permission")]
+    pub fork_secret: Vec<String>,
 
     /// Triggers and runs in all other namespaces: the submitters of the listener's namespace can then
     /// start runs anywhere

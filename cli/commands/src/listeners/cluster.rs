@@ -62,7 +62,8 @@ pub async fn set_permissions(
     args: &ListenerPermissionsArgs,
     is_granted: bool,
 ) -> Result<(), Failure> {
-    let select = |is_selected: bool| if is_selected { args.tasks_from.clone() } else { Vec::new() };
+    let select =
+        |names: &[String], is_selected: bool| if is_selected { names.to_vec() } else { Vec::new() };
     let (namespace, name) = resolve_name(
         client,
         NameKind::Listener,
@@ -72,8 +73,10 @@ pub async fn set_permissions(
     )
     .await?;
     let request = SetListenerPermissionsRequest {
-        add_task_namespaces: select(is_granted),
-        remove_task_namespaces: select(!is_granted),
+        add_task_namespaces: select(&args.tasks_from, is_granted),
+        remove_task_namespaces: select(&args.tasks_from, !is_granted),
+        add_fork_secrets: select(&args.fork_secret, is_granted),
+        remove_fork_secrets: select(&args.fork_secret, !is_granted),
         namespace,
         name,
         anonymous: args.anonymous.then_some(is_granted),
@@ -107,6 +110,13 @@ fn format_listener(listener: &Listener) -> String {
     }
     if !listener.task_namespaces.is_empty() {
         text.push_str(&row("tasks", &format!("from {}", listener.task_namespaces.join(", "))));
+    }
+    if !listener.fork_secrets.is_empty() {
+        let readers = if listener.allows_forks { "forks" } else { "forks, after --forks" };
+        text.push_str(&row(
+            "secrets",
+            &format!("for {readers}: {}", listener.fork_secrets.join(", ")),
+        ));
     }
     text.extend(problems.iter().map(|problem| row("problem", problem)));
     text

@@ -8,10 +8,12 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use tenon_engine::VerifiedOrigin;
 use tenon_fault::Result;
+use tenon_intake::SecretAccess;
 use tenon_replica::replica::ObjectKey;
-use tenon_service::ReadState as _;
 use tenon_service::parser::{Job, NoQuestion, Worker};
+use tenon_service::{ReadState as _, blocking};
 use tenon_triggers::{Listener, Reach, SecretKey, Secrets, TriggerOutcome, TriggerResult};
 
 use super::{EVENT_LISTENER, LISTENER_PERMISSIONS, ListenerName};
@@ -31,6 +33,27 @@ pub struct ListenerPermissions {
     pub other_namespaces: bool,
     /// The other namespaces in which the resolver `cluster` finds definitions for the runs.
     pub task_namespaces: BTreeSet<String>,
+    /// The Secrets of the listener's namespace that the runs of forks get. An entry is `SECRET` for
+    /// all triggers, or `TRIGGER:SECRET`.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub fork_secrets: BTreeSet<String>,
+}
+
+impl ListenerPermissions {
+    /// Splits an entry of `fork_secrets` into its optional trigger and its Secret.
+    pub fn split_fork_secret(entry: &str) -> (Option<&str>, &str) {
+        entry.split_once(':').map_or((None, entry), |(trigger, secret)| (Some(trigger), secret))
+    }
+
+    /// Returns the Secrets that a fork's run gets from a trigger. `None` stands for any trigger.
+    pub(super) fn access_of_forks(&self, trigger: Option<&str>) -> SecretAccess {
+        let entries = self.fork_secrets.iter().map(|entry| Self::split_fork_secret(entry));
+        let allowed =
+            entries.filter(|(only, _)| only.zip(trigger).is_none_or(|(only, own)| only == own));
+        SecretAccess::Only(
+            allowed.filter(|_| self.forks).map(|(_, name)| name.to_owned()).collect(),
+        )
+    }
 }
 
 /// An EventListener with everything to which it refers, except for Secrets.
@@ -63,6 +86,19 @@ impl GitService {
     /// Returns a listener, or `None` if it does not exist. Blocks the thread.
     pub fn find_listener(&self, name: &ListenerName) -> Result<Option<Arc<ConfiguredListener>>> {
         self.shared.listeners.get_or_load(self, name, || self.load_listener(name))
+    }
+
+    /// Returns the Secrets that any trigger of a run's listener now gives to forks. A run that has
+    /// started may keep those of them that it was given.
+    pub(crate) async fn current_access_of_forks(
+        &self,
+        origin: &VerifiedOrigin,
+    ) -> Result<SecretAccess> {
+        // The name of a listener in another namespace has a slash, so it is not found.
+        let (handle, name) = (self.clone(), ListenerName::new(&origin.namespace, &origin.listener));
+        let listener = blocking(move || handle.find_listener(&name)).await?;
+        let permissions = listener.map(|listener| listener.permissions.clone());
+        Ok(permissions.unwrap_or_default().access_of_forks(None))
     }
 
     fn load_listener(&self, name: &ListenerName) -> Result<Option<ConfiguredListener>> {

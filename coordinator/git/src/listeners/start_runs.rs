@@ -155,7 +155,12 @@ impl GitService {
         let TriggeredRun { trigger, run, companions, origin, key } = triggered;
         let mut secrets = RunSecrets::default();
         if origin.from_fork {
-            secrets.of_namespace = SecretAccess::Only([].into());
+            // The listener's operator does not decide about the Secrets of other namespaces.
+            secrets.of_namespace = if origin.namespace == listener.name.namespace {
+                listener.permissions.access_of_forks(Some(trigger))
+            } else {
+                SecretAccess::Only([].into())
+            };
         }
         let is_allowed = |object: &&Value| !origin.from_fork || object["kind"] != "Secret";
         let to_source = |object: &Value| Source {
@@ -251,8 +256,8 @@ fn create_origin(
 fn describe_refused_fork(ListenerName { namespace, name }: &ListenerName) -> String {
     format!(
         "matched, but the pull request comes from a fork, or the payload does not show its source; \
-         you can repeat this delivery with --again after an operator has allowed such runs, without \
-         Secrets: tenon listeners allow {name} -n {namespace} --forks"
+         you can repeat this delivery with --again after an operator has allowed such runs, which \
+         only get the Secrets of --fork-secret: tenon listeners allow {name} -n {namespace} --forks"
     )
 }
 

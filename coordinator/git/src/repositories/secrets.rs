@@ -97,6 +97,7 @@ impl GitService {
         };
         Ok(match (repository, origin.from_fork) {
             (Some(repository), true) => access_of_forks(&repository),
+            (None, true) if origin.has_listener() => self.current_access_of_forks(origin).await?,
             (None, true) => SecretAccess::Only([].into()),
             (Some(repository), false) => {
                 let scope = Some(repository_scope(&repository.name));

@@ -1,5 +1,6 @@
 //! API operations for the EventListeners of Tekton Triggers.
 
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -125,14 +126,15 @@ impl Api {
         }
         let new = ListenerPermissions {
             task_namespaces,
+            fork_secrets: change_fork_secrets(&listener, &request)?,
             uid: old.uid.clone(),
             anonymous: request.anonymous.unwrap_or(old.anonymous),
             forks: request.forks.unwrap_or(old.forks),
             other_namespaces: request.other_namespaces.unwrap_or(old.other_namespaces),
         };
         context.caller.add_audit_detail(format!(
-            "anonymous {}, forks {}, other namespaces {}, tasks from {:?}",
-            new.anonymous, new.forks, new.other_namespaces, new.task_namespaces
+            "anonymous {}, forks {}, other namespaces {}, tasks from {:?}, fork secrets {:?}",
+            new.anonymous, new.forks, new.other_namespaces, new.task_namespaces, new.fork_secrets
         ));
         let content = Some(serde_json::to_value(new).map_err(Fault::internal)?);
         let key = listener.name.key(LISTENER_PERMISSIONS);
@@ -211,6 +213,38 @@ impl Api {
     }
 }
 
+/// Returns the Secrets for forks after the changes in a request.
+fn change_fork_secrets(
+    listener: &ConfiguredListener,
+    request: &SetListenerPermissionsRequest,
+) -> Result<BTreeSet<String>> {
+    let mut entries = listener.permissions.fork_secrets.clone();
+    // Withdrawing `SECRET` also withdraws it from single triggers.
+    entries.retain(|entry| {
+        let (_, secret) = ListenerPermissions::split_fork_secret(entry);
+        !request.remove_fork_secrets.iter().any(|removed| removed == entry || removed == secret)
+    });
+    for entry in &request.add_fork_secrets {
+        let invalid = |why: String| {
+            Fault::new(codes::INVALID_SECRET_NAME, format!("cannot give {entry:?} to forks: {why}"))
+                .field("addForkSecrets")
+        };
+        let (trigger, secret) = ListenerPermissions::split_fork_secret(entry);
+        if !tenon_tekton::names::is_subdomain(secret) {
+            return Err(invalid("expected the name of a Secret, or TRIGGER:SECRET".to_owned()));
+        }
+        let known = listener.triggers.trigger_names();
+        if trigger.is_some_and(|trigger| !known.contains(trigger)) {
+            let known = Vec::from_iter(known).join(", ");
+            return Err(invalid(format!(
+                "the listener has no such trigger; its triggers: {known}"
+            )));
+        }
+        entries.insert(entry.clone());
+    }
+    Ok(entries)
+}
+
 fn authentication_error(listener: &ListenerName) -> Fault {
     let message = format!(
         "listener {:?} does not exist, or none of its triggers accepts the request's signature or token",
@@ -239,6 +273,7 @@ fn describe_listener(node: &Handle, git: &GitService, name: &ListenerName) -> Op
         message.allows_forks = permissions.forks;
         message.allows_other_namespaces = permissions.other_namespaces;
         message.task_namespaces = permissions.task_namespaces.iter().cloned().collect();
+        message.fork_secrets = permissions.fork_secrets.iter().cloned().collect();
         git.find_listener_problems(&listener)
     });
     message.problems = problems.unwrap_or_else(|fault| vec![fault.to_string()]);
