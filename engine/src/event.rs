@@ -42,7 +42,8 @@ pub enum Kind {
     /// follows.
     TaskLost,
     /// The executor of a custom task reports a `message`, and optionally a `reason`. With the reason
-    /// `agent/warning`, the message is a warning from the agent of any task.
+    /// `agent/warning`, `claim/missing` or `service-account/missing`, the message is a warning about
+    /// any task.
     TaskMessage,
     /// A step starts.
     StepStart,

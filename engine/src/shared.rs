@@ -319,6 +319,10 @@ impl SharedClaims {
         for name in &needs.claims {
             let key = claim_key(&run.header.namespace, name);
             if run.claims.contains(&key) {
+                // A rerun continues with the directories of the earlier run, also with temporary ones.
+                if run.materials.rerun.is_some() && !self.contains(&key) {
+                    run.record_missing_claim(name);
+                }
                 continue;
             }
             let id = run.id();
@@ -327,6 +331,7 @@ impl SharedClaims {
             }
             let Some(claim) = self.claims.get(&key) else {
                 run.claims.add_unused(key);
+                run.record_missing_claim(name);
                 continue;
             };
             let origin = run.materials.origin.as_deref();

@@ -223,6 +223,36 @@ impl<'t> MissingSecret<'t> {
              tenon secrets set {name}:{key} --namespace {namespace}"
         )
     }
+
+    /// Says why a listener's run that counts as a fork's may lack the Secret, although it exists.
+    pub fn advice_for_fork(&self, listener: &str, namespace: &str) -> String {
+        let cause = "the run counts as that of a fork, so it does not get the stored Secrets";
+        // The name of a listener in another namespace has the form `NAMESPACE/NAME`.
+        if listener.contains('/') {
+            return cause.to_owned();
+        }
+        format!(
+            "{cause}; if only trusted people can start its trigger, an operator can run: \
+             tenon listeners allow {listener} -n {namespace} --fork-secret TRIGGER:{}",
+            self.name
+        )
+    }
+}
+
+/// Says what happens to a task whose claim does not exist, and how to create the claim.
+pub fn describe_missing_claim(name: &str, namespace: &str) -> String {
+    // People paste the command, and a payload can have chosen the name.
+    let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-.".contains(&byte));
+    let argument = if is_plain && !name.starts_with('-') { name } else { "NAME" };
+    format!(
+        "claim {name:?} has not been created, so the run uses a temporary directory, and later runs \
+         do not get its files; to keep them: tenon claims create {argument} -n {namespace}"
+    )
+}
+
+/// Says what happens to a task whose ServiceAccount does not exist.
+pub fn describe_missing_service_account(name: &str) -> String {
+    format!("serviceaccount {name:?} not found: the tasks run without its credentials")
 }
 
 #[cfg(test)]

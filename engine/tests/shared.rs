@@ -1,6 +1,7 @@
 //! Tests of shared claims, which outlive runs.
 
 mod lost;
+mod missing;
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -62,11 +62,15 @@ function updateTask(task, event) {
   return { ...task, why: '', runs: [...runs.slice(0, position), updateTaskRun(described, event), ...runs.slice(position + 1)] };
 }
 
+/** The reasons of the events whose message is a warning about a task. */
+const WARNING_REASONS = ['agent/warning', 'claim/lost', 'claim/missing', 'service-account/missing'];
+
 /** @param {TaskRun} run @param {RunEvent} event @returns {TaskRun} */
 function updateTaskRun(run, event) {
   const { kind, status, message = '', time } = event;
-  if (kind === 'task-message' && event.reason === 'agent/warning') {
-    return { ...run, warnings: [...new Set([...(run.warnings ?? []), message])] };
+  if (WARNING_REASONS.includes(event.reason ?? '') && (kind === 'task-message' || kind === 'task-queued')) {
+    const warning = kind === 'task-queued' ? `warning: ${message}` : message;
+    return { ...run, warnings: [...new Set([...(run.warnings ?? []), warning])] };
   }
   switch (kind) {
     case 'task-queued':

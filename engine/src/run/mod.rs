@@ -7,6 +7,7 @@ mod child_pipelines;
 mod claims;
 mod delegation;
 mod expansion;
+mod missing_objects;
 mod objects;
 mod pods;
 mod reject;
@@ -153,6 +154,9 @@ pub(crate) struct Run {
     pub(crate) claims: RunClaims,
     #[serde(default, skip_serializing_if = "CopyDirectories::is_empty")]
     pub(crate) copies: CopyDirectories,
+    /// The names of the claims for which the run uses temporary directories, because they do not exist.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    missing_claims: BTreeSet<String>,
     /// Determined when the first task that only reads a claim needs it.
     #[serde(default, skip_serializing_if = "PossibleWriters::is_empty")]
     writers: PossibleWriters,
@@ -263,6 +267,7 @@ impl Run {
             ticket.placed = Some(now);
         }
         run.take_directories(index, agent, directories);
+        run.warn_about_missing_objects(now, log, index);
         run.acts.push(ClaimChange::Takes(index, agent.to_owned()));
         if run.materials.delegated {
             run.delegate = Some(agent.to_owned());

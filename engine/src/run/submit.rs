@@ -1,7 +1,7 @@
 //! Creates runs from submissions. This includes the checks that Tekton makes before it creates the
 //! first TaskRun. If a check fails, the run ends immediately and counts as rejected.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tenon_tekton::budget::Budget;
@@ -197,6 +197,7 @@ impl Run {
             delegate: None,
             delegation: None,
             claims,
+            missing_claims: BTreeSet::new(),
             copies: crate::claims::CopyDirectories::default(),
             writers: super::PossibleWriters::default(),
             clock: now,

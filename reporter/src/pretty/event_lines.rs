@@ -41,6 +41,11 @@ pub fn write_event_line(event: &Event, tasks: &Tasks, style: Style, out: &mut St
 }
 
 fn event_text(event: &Event, tasks: &Tasks, style: Style) -> Option<String> {
+    let paint = |line: &String| style.paint(Paint::WARN, &remove_control_characters(line, false));
+    let warnings: Vec<String> = event.warning_lines().iter().map(paint).collect();
+    if !warnings.is_empty() {
+        return Some(warnings.join("\n"));
+    }
     let text = match event.kind {
         Kind::RunStart => {
             let name = super::run_name(event);
@@ -54,9 +59,6 @@ fn event_text(event: &Event, tasks: &Tasks, style: Style) -> Option<String> {
         Kind::RunQueued => {
             style.paint(Paint::DIM, &format!("waiting: {}", reason_and_message(event)?))
         }
-        Kind::TaskQueued if event.reason.as_deref() == Some(tenon_engine::codes::CLAIM_LOST) => {
-            format!("warning: {}", remove_control_characters(event.message.as_deref()?, false))
-        }
         Kind::TaskQueued => {
             let message =
                 event.message.as_deref().map(|message| remove_control_characters(message, false));
@@ -67,9 +69,6 @@ fn event_text(event: &Event, tasks: &Tasks, style: Style) -> Option<String> {
                 " for an agent"
             };
             style.paint(Paint::DIM, &format!("waiting{agent}{why}"))
-        }
-        Kind::TaskMessage if event.warning().is_some() => {
-            style.paint(Paint::WARN, &remove_control_characters(event.warning()?, false))
         }
         // The message can contain a command with which the user can answer the task. It is shown
         // without changes, so that it can be copied.
@@ -125,15 +124,6 @@ fn event_text(event: &Event, tasks: &Tasks, style: Style) -> Option<String> {
             let why = why.map(|why| format!(": {why}")).unwrap_or_default();
             let cached = cache_lines::status_suffix(event);
             format!("{}{why}{cached}", style.paint(paint, &format!("{sign} {word}{took}")))
-        }
-        Kind::RunEnd => {
-            let messages = event.workspaces.iter().filter_map(|used| {
-                Some(format!("warning: claim {}: {}", used.claim, used.message.as_ref()?))
-            });
-            let lines: Vec<String> = messages
-                .map(|line| style.paint(Paint::WARN, &remove_control_characters(&line, false)))
-                .collect();
-            Some(lines.join("\n")).filter(|text| !text.is_empty())?
         }
         Kind::StepEnd => step_end_text(event, tasks, style)?,
         Kind::SidecarEnd => match event.exit_code {

@@ -138,8 +138,8 @@ impl Pretty {
         let shown = since.is_some();
         // The reason why a reference cannot be resolved is also the reason why the run is rejected.
         let is_told = self.options.refusals_told && event.kind == Kind::ResolverEnd;
-        let is_warning = event.warning().is_some();
-        let is_told = is_told || is_warning && self.options.omits_warnings;
+        let is_warning = !event.warning_lines().is_empty();
+        let is_told = is_told || event.is_agent_warning() && self.options.omits_warnings;
         let quiet = is_told || self.options.quiet && event.kind != Kind::RunEnd;
         if shown && !quiet && (is_warning || !self.options.logs_only) {
             let mut told = String::new();
@@ -170,9 +170,8 @@ impl Pretty {
                     self.options.live,
                     &mut self.pending,
                 );
-                let namespace = end.namespace.filter(|_| self.options.uses_stored_secrets);
-                if let Some(namespace) = namespace {
-                    summary::write_secret_hints(&self.tasks, &namespace, style, &mut self.pending);
+                if self.options.uses_stored_secrets {
+                    summary::write_secret_hints(&self.tasks, &end, style, &mut self.pending);
                 }
             }
         }

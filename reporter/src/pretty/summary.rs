@@ -69,9 +69,16 @@ pub fn write(
 }
 
 /// Appends the commands that store the Secrets without which tasks of a cluster could not start.
-pub fn write_secret_hints(tasks: &Tasks, namespace: &str, style: Style, out: &mut TerminalText) {
+pub fn write_secret_hints(tasks: &Tasks, end: &Event, style: Style, out: &mut TerminalText) {
+    let Some(namespace) = &end.namespace else { return };
+    let fork = end.origin.as_ref().filter(|origin| origin.fork);
     let advise = |row: &TaskRow| {
-        Some(MissingSecret::find(&describe("", row.message.as_deref()?))?.advice(namespace))
+        let description = describe("", row.message.as_deref()?);
+        let secret = MissingSecret::find(&description)?;
+        Some(match fork.and_then(|origin| origin.listener.as_ref()) {
+            Some(listener) => secret.advice_for_fork(listener, namespace),
+            None => secret.advice(namespace),
+        })
     };
     let refused = tasks.rows().iter().filter(|row| row.explains_itself());
     for hint in refused.filter_map(advise).collect::<BTreeSet<_>>() {

@@ -192,9 +192,10 @@ impl Tasks {
                 };
                 row.progress = Some(format!("waiting for {subject}"));
             }
-            Kind::TaskMessage if event.warning().is_some() => {
+            Kind::TaskMessage if event.is_agent_warning() => {
                 row.start_warning.clone_from(&event.message);
             }
+            Kind::TaskMessage if event.warning().is_some() => {}
             Kind::TaskMessage => row.progress.clone_from(&event.message),
             Kind::TaskStart => {
                 row.progress = None;

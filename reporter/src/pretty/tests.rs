@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use tenon_engine::Time;
 use tenon_engine::event::{Event, Kind, MatrixCell, Status};
+use tenon_engine::report::WorkspaceUse;
 use tenon_journal::output::Stream::{Stderr, Stdout};
 
 use super::{Options, Pretty, Size, Style, Tasks, event_lines};
@@ -348,6 +349,28 @@ fn the_summary_repeats_a_warning_if_no_step_has_started() {
     let out = show(&mut pretty(false, false), &events);
     assert!(out.contains(&format!("[t] {warning}\n")), "{out}");
     assert!(out.ends_with(&format!("t was cancelled:\n  out of time\n  {warning}\n")), "{out}");
+}
+
+#[test]
+fn the_stored_log_has_the_warnings_of_the_live_output() {
+    let with = |reason: &'static str, text: &'static str| {
+        move |event: &mut Event| {
+            (event.reason, event.message) = (Some(reason.into()), Some(text.into()));
+        }
+    };
+    let events = [
+        at(1, Kind::TaskQueued, with("claim/lost", "claim a starts empty")),
+        at(2, Kind::TaskMessage, with("claim/missing", "warning: no claim b")),
+        at(3, Kind::RunEnd, |event| {
+            let (claim, message) = ("c".into(), Some("not merged".into()));
+            event.workspaces = vec![WorkspaceUse { claim, message, ..WorkspaceUse::default() }];
+        }),
+    ];
+    let expected = "[t] warning: claim a starts empty\n[t] warning: no claim b\nwarning: claim c: not merged\n";
+    let options = Options::new(Style::new(false));
+    let live = show(&mut Pretty::new(Options { omits_warnings: true, ..options }), &events);
+    assert!(live.starts_with(expected), "{live}");
+    assert_eq!(show(&mut Pretty::new(Options { logs_only: true, ..options }), &events), expected);
 }
 
 #[test]

@@ -44,7 +44,7 @@ pub fn execute_explain(runs: &dyn RunSource, args: &RunsExplainArgs) -> Result<E
         let critical_path = format_critical_path(critical_path);
         let mut advice = format_claim_wait(run);
         if uses_stored_secrets(runs, run) {
-            advice += &format_secret_hints(tasks, &run.namespace);
+            advice += &format_secret_hints(tasks, run);
         }
         format!(
             "{}  {}  {}\n{explained}{critical_path}{advice}",
@@ -57,10 +57,15 @@ pub fn execute_explain(runs: &dyn RunSource, args: &RunsExplainArgs) -> Result<E
 }
 
 /// Says how to store the Secrets without which tasks could not start.
-fn format_secret_hints(tasks: &[TaskState], namespace: &str) -> String {
+fn format_secret_hints(tasks: &[TaskState], run: &Run) -> String {
+    let fork = run.origin.as_ref().filter(|origin| origin.from_fork && origin.kind == "listener");
+    let advise = |secret: MissingSecret<'_>| match fork {
+        Some(origin) => secret.advice_for_fork(&origin.name, &run.namespace),
+        None => secret.advice(&run.namespace),
+    };
     let missing = tasks.iter().filter_map(|task| MissingSecret::find(task.shown_why()));
     let hints: BTreeSet<String> =
-        missing.map(|secret| format!("hint: {}\n", secret.advice(namespace))).collect();
+        missing.map(|secret| format!("hint: {}\n", advise(secret))).collect();
     hints.into_iter().collect()
 }
 
@@ -108,6 +113,9 @@ pub struct TaskState {
     /// The lines of the failed step's log that most likely show why it has failed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub excerpt: Vec<LogLine>,
+    /// The warnings about all attempts of the task.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
     #[serde(flatten)]
     pub caches: TaskCaches,
     /// `explanation.why` in Tenon's words, if the events of the task explain its current state.
@@ -119,6 +127,10 @@ impl TaskState {
     /// Returns the explanation for people.
     fn shown_why(&self) -> &str {
         self.described_why.as_deref().unwrap_or(&self.explanation.why)
+    }
+
+    fn warning_lines(&self) -> impl Iterator<Item = String> {
+        self.warnings.iter().map(|text| remove_control_characters(text, false).into_owned())
     }
 }
 
@@ -174,8 +186,8 @@ impl fmt::Display for RunExplanation {
         writeln!(f, "{}", lines.next().unwrap_or_default())?;
         for (line, task) in lines.zip(&self.tasks) {
             write!(f, "{line}\n{}", terminal::indent_text(task.shown_why(), 4))?;
-            for line in &task.caches.directory_lines {
-                f.write_str(&terminal::indent_text(line, 4))?;
+            for line in task.warning_lines().chain(task.caches.directory_lines.iter().cloned()) {
+                f.write_str(&terminal::indent_text(&line, 4))?;
             }
             if !task.excerpt.is_empty() {
                 writeln!(
@@ -257,8 +269,6 @@ impl TaskHistory {
         match event.kind {
             Kind::RunQueued => return self.queued_reason.clone_from(&event.reason),
             Kind::RunStart | Kind::RunEnd => return,
-            // A warning can follow the end of its task.
-            _ if event.warning().is_some() => return,
             _ => {}
         }
         let Some(task) = event.task.clone() else { return };
@@ -270,6 +280,13 @@ impl TaskHistory {
             self.tasks.len() - 1
         });
         let task = &mut self.tasks[index];
+        // A warning does not change the state, and can follow the end of its task.
+        if let Some(warning) = event.warning_lines().pop() {
+            if !task.warnings.contains(&warning) {
+                task.warnings.push(warning);
+            }
+            return;
+        }
         task.status = event.status.filter(|_| matches!(event.kind, Kind::TaskEnd | Kind::TaskSkip));
         if event.matrix.is_some() {
             task.matrix.clone_from(&event.matrix);
@@ -333,12 +350,14 @@ impl TaskHistory {
         }
     }
 
-    /// Lists the cache misses, the uncached results and the cached directories of the finished tasks.
-    pub fn format_caches(&self) -> String {
+    /// Lists the warnings, the cache misses, the uncached results and the cached directories of the
+    /// tasks.
+    pub fn format_notes(&self) -> String {
         let mut text = String::new();
-        for TaskState { explanation, matrix, caches, .. } in &self.tasks {
+        for task @ TaskState { explanation, matrix, caches, .. } in &self.tasks {
             let name = label(&explanation.task, matrix.as_ref(), terminal::size().columns);
-            for line in caches.result_lines.iter().chain(&caches.directory_lines) {
+            let of_caches = caches.result_lines.iter().chain(&caches.directory_lines).cloned();
+            for line in task.warning_lines().chain(of_caches) {
                 text.push_str(&terminal::indent_text(&format!("[{name}] {line}"), 0));
             }
         }

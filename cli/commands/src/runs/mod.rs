@@ -31,7 +31,7 @@ use tenon_engine::Time;
 use tenon_history::{PrunePolicy, ReadResult, Store, StoredEvent};
 use tenon_proto::control::v1::{
     ListRunsRequest, LogMarks, LogMarksRequest, LogPage, ReadLogRequest, Run, RunActivity,
-    SearchLogsRequest, SearchLogsResponse,
+    RunOrigin, SearchLogsRequest, SearchLogsResponse, SubscribeRequest,
 };
 use tenon_reporter::filter::Filter;
 use tenon_reporter::follow::{EventDisplay, FollowResult, Source, follow};
@@ -259,7 +259,9 @@ pub fn is_in_progress(run: &Run) -> bool {
 /// Returns whether a run gets the Secrets that a cluster stores for its namespace. Runs of this
 /// machine and runs for forks do not.
 fn uses_stored_secrets(runs: &dyn RunSource, run: &Run) -> bool {
-    runs.page_url(run).is_some() && !run.origin.as_ref().is_some_and(|origin| origin.from_fork)
+    // The runs of a listener get their own hint if they count as those of a fork.
+    let is_fork = |origin: &RunOrigin| origin.from_fork && origin.kind != "listener";
+    runs.page_url(run).is_some() && !run.origin.as_ref().is_some_and(is_fork)
 }
 
 pub fn execute_runs(

@@ -67,7 +67,7 @@ fn print_details(runs: &dyn RunSource, run: &Run) -> Result<(), Failure> {
     terminal::print(&head)?;
     runs.events(&query)?.show(&mut Screen::new(options, StaticTerminal), &mut summary)?;
     terminal::print_events(&summary)?;
-    terminal::print(&(TaskHistory::load(runs, run)?.format_caches() + &usage))?;
+    terminal::print(&(TaskHistory::load(runs, run)?.format_notes() + &usage))?;
     runs.report_changes(run)
 }
 

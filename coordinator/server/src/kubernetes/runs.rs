@@ -6,6 +6,7 @@ use axum::http::StatusCode;
 use serde_json::Value;
 use tenon_engine::Time;
 use tenon_engine::origin::MAIN_BRANCH_LABEL;
+use tenon_engine::wording::{describe_missing_claim, describe_missing_service_account};
 use tenon_fault::{Fault, codes};
 use tenon_kubernetes::Status;
 use tenon_kubernetes::path::ObjectPath;
@@ -39,7 +40,7 @@ pub async fn create(
         feature_flags: settings::changed_settings(call).await?,
         ..SubmitRequest::default()
     };
-    warnings.extend(missing_accounts(call, at, &new).await?);
+    warnings.extend(find_missing_objects(call, at, &new).await?);
     if dry_run {
         call.state.api.check(request, &call.context).await.map_err(admission_error)?;
         return Ok(new);
@@ -54,10 +55,9 @@ pub async fn create(
     Ok(call.get(at).await?.value().into_owned())
 }
 
-/// Returns a warning for each ServiceAccount that a run needs but that does not exist. On a
-/// Kubernetes cluster, the tasks would fail. Tenon runs them without the credentials of the
-/// ServiceAccount.
-async fn missing_accounts(
+/// Returns a warning for each missing ServiceAccount and claim in the specification of a run. The
+/// events of its tasks have these warnings too, but kubectl does not show events.
+async fn find_missing_objects(
     call: &KubernetesCall,
     at: &ObjectPath,
     new: &Value,
@@ -68,6 +68,12 @@ async fn missing_accounts(
     let names = all.filter_map(|it| it["serviceAccountName"].as_str());
     let names: BTreeSet<String> =
         names.filter(|name| !["", "default"].contains(name)).map(str::to_owned).collect();
+    let bindings = spec["workspaces"].as_array().into_iter().flatten();
+    let claims =
+        bindings.filter_map(|binding| binding["persistentVolumeClaim"]["claimName"].as_str());
+    // The value of a variable is not known yet.
+    let mut claims: BTreeSet<String> =
+        claims.filter(|name| !name.contains("$(")).map(str::to_owned).collect();
     let (node, namespace) = (call.state.api.node.clone(), at.namespace.clone());
     let missing = blocking(move || {
         let mut missing = Vec::new();
@@ -76,11 +82,15 @@ async fn missing_accounts(
                 |kind, name: &str| node.stored_object(&ObjectKey::new(kind, &namespace, name));
             let connection = tenon_tekton::connection::secret_name(&name);
             if find("ServiceAccount", &name)?.is_none() && find("Secret", &connection)?.is_none() {
-                missing.push(format!(
-                    "serviceaccount {name:?} not found: the tasks run without its credentials"
-                ));
+                missing.push(describe_missing_service_account(&name));
             }
         }
+        if !claims.is_empty() {
+            for claim in node.claims()?.iter().filter(|claim| claim.namespace == namespace) {
+                claims.remove(&claim.name);
+            }
+        }
+        missing.extend(claims.iter().map(|name| describe_missing_claim(name, &namespace)));
         Ok(missing)
     });
     Ok(missing.await?)

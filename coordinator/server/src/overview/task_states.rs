@@ -67,9 +67,9 @@ impl TaskStates {
         if let Some(name) = event.display_name.as_ref().filter(|name| !name.is_empty()) {
             run.display_name.clone_from(name);
         }
-        if let Some(warning) = event.warning() {
-            if !run.warnings.iter().any(|known| known == warning) {
-                run.warnings.push(warning.to_owned());
+        if let Some(warning) = event.warning_lines().pop() {
+            if !run.warnings.contains(&warning) {
+                run.warnings.push(warning);
             }
             return;
         }
