@@ -48,11 +48,17 @@ impl AgentMetrics {
         ] {
             registry.register(name, help, gauge.clone());
         }
-        let SpanMetrics { spans, spans_lost, span_failures } = &self.step_spans;
+        let SpanMetrics { spans, spans_lost, spans_waiting, span_failures } = &self.step_spans;
+        let help = "Spans of steps that wait for the tracing backend";
+        registry.register("spans_waiting", help, spans_waiting.clone());
         for (name, help, counter) in [
             ("attempts", "Attempts that have ended", &self.attempts),
             ("spans", "Spans of steps that the tracing backend has accepted", spans),
-            ("spans_lost", "Spans of steps that the agent or backend rejected", spans_lost),
+            (
+                "spans_lost",
+                "Spans of steps that the agent dropped or the backend rejected",
+                spans_lost,
+            ),
             ("span_failures", "Requests with spans of steps that failed", span_failures),
         ] {
             registry.register(name, help, counter.clone());

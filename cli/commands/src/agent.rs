@@ -83,8 +83,9 @@ pub fn agent(args: &AgentArgs, server: Option<&str>, state_dir: &Path) -> Result
         credentials: tenon_task::CredentialSources::new(args.external_secrets_command.clone()),
         ..AgentOptions::default()
     };
-    runtime()?.block_on(async {
-        let _metrics_server = telemetry::start(args, &mut options).await?;
+    let runtime = runtime()?;
+    let telemetry = runtime.block_on(telemetry::start(args, &mut options))?;
+    let ended = runtime.block_on(async {
         let dir = data_dir.join("tls");
         let coordinators = Coordinators::stored_in(data_dir.join("members"), servers.clone());
         let (urls, token) = (coordinators.urls(), args.join.as_deref());
@@ -123,7 +124,12 @@ pub fn agent(args: &AgentArgs, server: Option<&str>, state_dir: &Path) -> Result
             // `joining::renew_certificates` never returns.
             () = joining::renew_certificates(&dir, &coordinators, &identity) => Ok(Exit::Success),
         }
-    })
+    });
+    // This exit code means that a signal has asked for an immediate exit.
+    if !matches!(ended, Ok(Exit::Cancelled)) {
+        runtime.block_on(telemetry.finish());
+    }
+    ended
 }
 
 fn open_spool(options: &SpoolOptions) -> Result<(DiskSpool, RecoveredSpool), Failure> {

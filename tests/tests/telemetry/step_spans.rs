@@ -63,6 +63,9 @@ fn spans_join_the_trace_of_their_run(tenon: Tenon, protocol: &str) {
     assert!(log.contains("404 Not Found") && log.ends_with("own=mine"), "{log}");
     assert!(!log.contains(TOKEN) && !log.contains(&backend.url), "{log}");
 
+    let agent_log = fleet.said_by("a1");
+    let count = |metric: &str| sample(metrics_address(&agent_log), metric);
+    wait_until("the span to arrive", || count("tenon_agent_spans_total") == Some(1));
     let span = backend.span("login ***").unwrap();
     let hex = |id: &[u8]| id.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
     let events = said.events();
@@ -71,9 +74,7 @@ fn spans_join_the_trace_of_their_run(tenon: Tenon, protocol: &str) {
     assert_eq!(end["spanId"], hex(&span.parent_span_id));
     assert_eq!(text(&span.attributes, "tenon.step"), "sends");
     assert!(backend.span("without-token").is_none());
-    let agent_log = fleet.said_by("a1");
-    assert_eq!(sample(metrics_address(&agent_log), "tenon_agent_spans_total"), Some(1));
-    assert_eq!(sample(metrics_address(&agent_log), "tenon_agent_connected"), Some(1));
+    assert_eq!(count("tenon_agent_connected"), Some(1));
 
     // The endpoint of a running step works again after a crash of the agent.
     let repeats = step("repeats", "while :; do send tick || true; sleep 0.2; done");
@@ -100,7 +101,7 @@ fn spans_of_steps_in_own_containers_join_the_trace_of_their_run() {
 }
 
 #[test]
-fn a_step_learns_why_its_spans_are_refused() {
+fn a_step_learns_why_its_spans_are_refused_but_does_not_notice_an_outage() {
     let backend = Backend::start();
     backend.contents().is_down = true;
     let mut fleet = Fleet::start_on(backend.configure(Tenon::containers(), "grpc"), 1, &[]);
@@ -115,9 +116,15 @@ fn a_step_learns_why_its_spans_are_refused() {
         post application/json small traces
         post text/plain small traces
         post application/json small logs
-        send span || true"#;
+        send span"#;
     let log = fleet.run(&task_run(&[step("s", script)]), &["-o", "json"]).expect(0).log();
     let codes = log.iter().filter_map(|line| line.split_once("HTTP/1.1 ")?.1.get(..3));
-    assert_eq!(codes.collect::<Vec<_>>(), ["413", "400", "415", "404", "503"], "{log:?}");
-    assert!(fleet.said_by("a1").contains("cannot forward the spans of a step"));
+    assert_eq!(codes.collect::<Vec<_>>(), ["413", "400", "415", "404"], "{log:?}");
+    let warning = "cannot forward the spans of a step";
+    wait_until("the warning", || fleet.said_by("a1").contains(warning));
+    let agent_log = fleet.said_by("a1");
+    assert_eq!(sample(metrics_address(&agent_log), "tenon_agent_spans_waiting"), Some(1));
+    backend.contents().is_down = false;
+    wait_until("the span to arrive", || backend.span("span").is_some());
+    assert_eq!(sample(metrics_address(&agent_log), "tenon_agent_spans_lost_total"), Some(0));
 }

@@ -16,9 +16,10 @@ use prost::Message as _;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep_until};
 
+use super::SpanForwarder;
 use super::elements::{MAX_ELEMENTS, is_json_too_large, is_protobuf_too_large};
-use super::rewrite::{SpanCounts, SpanOrigin};
-use super::{ExportOutcome, SpanForwarder};
+use super::queue::{Batch, Sender};
+use super::rewrite::SpanOrigin;
 use crate::http_server::{Handler, Request, Response, error_response, response};
 use crate::record::{AttemptMasker, MaskFile};
 
@@ -43,18 +44,11 @@ pub(super) struct Budget {
     bytes: usize,
     spans: u64,
     next_request: Instant,
-    /// Whether the agent has logged a problem of the backend for this attempt.
-    has_warned: bool,
 }
 
 impl Budget {
     pub fn new() -> Budget {
-        Budget {
-            bytes: MAX_ATTEMPT_BYTES,
-            spans: MAX_ATTEMPT_SPANS,
-            next_request: Instant::now(),
-            has_warned: false,
-        }
+        Budget { bytes: MAX_ATTEMPT_BYTES, spans: MAX_ATTEMPT_SPANS, next_request: Instant::now() }
     }
 
     /// Deducts received or decompressed bytes, and fails if there were not enough left.
@@ -67,12 +61,6 @@ impl Budget {
         let message = format!("this task has reached its limit of {limit} MiB of spans");
         Err((StatusCode::PAYLOAD_TOO_LARGE, message))
     }
-
-    fn warn_once(&mut self, message: &str) {
-        if !std::mem::replace(&mut self.has_warned, true) {
-            tracing::warn!("cannot forward the spans of a step: {message}");
-        }
-    }
 }
 
 /// The endpoint to which one container sends its spans.
@@ -80,6 +68,7 @@ pub(super) struct Endpoint {
     pub forwarder: SpanForwarder,
     /// The secret first segment of the path.
     pub token: String,
+    pub sender: Sender,
     pub origin: Arc<SpanOrigin>,
     pub masker: AttemptMasker,
     pub mask_file: Arc<std::sync::Mutex<MaskFile>>,
@@ -100,7 +89,7 @@ impl Handler for Endpoint {
                 return error_response(StatusCode::NOT_FOUND, message);
             }
             self.export(request).await.unwrap_or_else(|(status, message)| {
-                self.forwarder.metrics.span_failures.inc();
+                self.forwarder.outbox.metrics.span_failures.inc();
                 error_response(status, &message)
             })
         })
@@ -131,47 +120,22 @@ impl Endpoint {
         }
         let (origin, masker) = (Arc::clone(&self.origin), self.masker.clone());
         let (mask_file, max_spans) = (Arc::clone(&self.mask_file), budget.spans);
-        let (spans, counts, _permit) = run_blocking(move || {
+        let (request, counts, _permit) = run_blocking(move || {
             let mut spans = format.decode(&body)?;
             // The step may have added a value just before this request.
             mask_file.lock().unwrap_or_else(PoisonError::into_inner).load_changes(&masker);
             let counts = origin.rewrite(&mut spans, &masker.current(), max_spans);
-            Ok((spans, counts, permit))
+            Ok((spans.encode_to_vec().into_boxed_slice(), counts, permit))
         })
         .await?;
-        let rejected = self.forward(&spans, counts, &mut budget).await?;
-        Ok(format.confirm(counts.dropped, rejected))
-    }
-
-    /// Sends spans to the backend, and returns the number that it has rejected.
-    async fn forward(
-        &self,
-        spans: &ExportTraceServiceRequest,
-        counts: SpanCounts,
-        budget: &mut Budget,
-    ) -> Result<u64, Refusal> {
-        // The spans are charged first, because the step can close the connection at any time.
         budget.spans -= counts.kept;
-        let outcome = match counts.kept {
-            0 => ExportOutcome::Accepted,
-            count => self.forwarder.backend.export(spans, count).await,
-        };
-        let rejected = match outcome {
-            ExportOutcome::Accepted => 0,
-            ExportOutcome::Rejected { count, message } => {
-                budget.warn_once(&message);
-                count.min(counts.kept)
-            }
-            ExportOutcome::Unavailable { message } => {
-                budget.warn_once(&message);
-                budget.spans += counts.kept;
-                let message = "the tracing backend is unavailable; the agent's log has details";
-                return Err((StatusCode::SERVICE_UNAVAILABLE, message.to_owned()));
-            }
-        };
-        self.forwarder.metrics.spans.inc_by(counts.kept - rejected);
-        self.forwarder.metrics.spans_lost.inc_by(counts.dropped + rejected);
-        Ok(rejected)
+        let outbox = &self.forwarder.outbox;
+        outbox.metrics.spans_lost.inc_by(counts.dropped);
+        if counts.kept > 0 {
+            let sender = self.sender.clone();
+            outbox.add(Batch { sender, request, spans: counts.kept, received: Instant::now() });
+        }
+        Ok(format.confirm(counts.dropped))
     }
 }
 
@@ -216,14 +180,13 @@ impl Format {
         }
     }
 
-    /// Returns the response to a request of which the agent has dropped some spans, and the backend
-    /// has rejected others.
-    fn confirm(self, dropped: u64, rejected: u64) -> Response {
-        let partial_success = (dropped + rejected > 0).then(|| ExportTracePartialSuccess {
-            rejected_spans: (dropped + rejected).cast_signed(),
+    /// Returns the response to a request of which the agent has dropped this many spans.
+    fn confirm(self, dropped: u64) -> Response {
+        let partial_success = (dropped > 0).then(|| ExportTracePartialSuccess {
+            rejected_spans: dropped.cast_signed(),
             error_message: format!(
                 "{dropped} spans have an invalid ID or exceed the limit of {MAX_ATTEMPT_SPANS} for \
-                 a task, and the tracing backend rejected {rejected}"
+                 a task"
             ),
         });
         let answer = ExportTraceServiceResponse { partial_success };

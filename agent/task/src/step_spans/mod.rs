@@ -6,10 +6,13 @@
 //! network of the machine.
 //!
 //! Everything that arrives is untrusted. It is decoded, limited ([`endpoint`]), and moved into the
-//! trace of the run ([`rewrite`]). Steps never learn the backend's address, credentials or messages.
+//! trace of the run ([`rewrite`]). It then waits in a [`queue`] for its [`delivery`]. Steps never
+//! wait for the backend, and never learn its address, credentials or messages.
 
+mod delivery;
 mod elements;
 mod endpoint;
+mod queue;
 mod rewrite;
 
 use std::collections::HashMap;
@@ -21,6 +24,7 @@ use std::{fmt, io};
 use futures_util::future::BoxFuture;
 pub use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
 use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::gauge::Gauge;
 use serde::{Deserialize, Serialize};
 use tenon_confined::{ConfinedDir, descriptor_path};
 use tenon_entrypoint::SpanEndpoint;
@@ -32,7 +36,10 @@ use tokio::task::JoinSet;
 use crate::http_server;
 use crate::pod::{ContainerPlan, PodDir, PodPlan, SPEC_DIR};
 use crate::record::{AttemptMasker, MaskFile};
+use delivery::Outbox;
+pub use delivery::SpanDelivery;
 use endpoint::{Budget, Endpoint};
+use queue::Sender;
 use rewrite::SpanOrigin;
 
 /// The name of the socket in the directory of a container's spec file.
@@ -42,8 +49,8 @@ const NEW_SOCKET_FILE: &str = "otlp-new";
 /// The private file with the [`Settings`] of an attempt, for a restarted agent.
 const SETTINGS_FILE: &str = "otlp-settings";
 const MAX_SETTINGS_BYTES: u64 = 1 << 20;
-/// Maximum number of requests of all attempts that are decoded and forwarded at the same time.
-const MAX_FORWARDED_REQUESTS: usize = 4;
+/// Maximum number of requests of all attempts that are decoded at the same time.
+const MAX_DECODED_REQUESTS: usize = 4;
 
 /// The tracing backend that receives the spans of steps.
 pub trait SpanBackend: Send + Sync {
@@ -71,8 +78,10 @@ pub enum ExportOutcome {
 pub struct SpanMetrics {
     /// Spans that the tracing backend has accepted.
     pub spans: Counter,
-    /// Spans that the agent or the tracing backend has rejected.
+    /// Spans that the agent has dropped, or the tracing backend has rejected.
     pub spans_lost: Counter,
+    /// Spans that are neither accepted nor lost yet.
+    pub spans_waiting: Gauge,
     /// Requests that have failed.
     pub span_failures: Counter,
 }
@@ -80,9 +89,8 @@ pub struct SpanMetrics {
 /// Forwards the spans of all attempts of an agent.
 #[derive(Clone)]
 pub struct SpanForwarder {
-    backend: Arc<dyn SpanBackend>,
+    outbox: Arc<Outbox>,
     permits: Arc<Semaphore>,
-    metrics: SpanMetrics,
 }
 
 impl fmt::Debug for SpanForwarder {
@@ -105,10 +113,15 @@ struct Settings {
 pub(crate) struct SpanServers(JoinSet<()>);
 
 impl SpanForwarder {
-    /// Creates a forwarder that counts its work in `metrics`.
-    pub fn new(backend: Arc<dyn SpanBackend>, metrics: SpanMetrics) -> SpanForwarder {
-        let permits = Arc::new(Semaphore::new(MAX_FORWARDED_REQUESTS));
-        SpanForwarder { backend, permits, metrics }
+    /// Creates a forwarder that counts its work in `metrics`, and starts the tasks that send its
+    /// spans. Must be called within a Tokio runtime.
+    pub fn start(
+        backend: Arc<dyn SpanBackend>,
+        metrics: SpanMetrics,
+    ) -> (SpanForwarder, SpanDelivery) {
+        let delivery = SpanDelivery::start(backend, metrics);
+        let permits = Arc::new(Semaphore::new(MAX_DECODED_REQUESTS));
+        (SpanForwarder { outbox: delivery.outbox(), permits }, delivery)
     }
 
     /// Opens the endpoints of a new attempt, and adds them to its plan.
@@ -153,13 +166,14 @@ impl SpanForwarder {
         for container in plan.steps.iter_mut().chain(&mut plan.sidecars) {
             let kind = if container.is_sidecar() { "sidecar" } else { "step" };
             let traceparent = settings.traceparents.get(&format!("{kind}-{}", container.name));
-            let origin = traceparent
-                .and_then(|traceparent| SpanOrigin::new(traceparent, id, kind, &container.name));
+            let Some(traceparent) = traceparent else { continue };
+            let origin = SpanOrigin::new(traceparent, id, kind, &container.name);
             let Some(origin) = origin else { continue };
             let listener = create_socket(dir, container)?;
             let endpoint = Arc::new(Endpoint {
                 forwarder: self.clone(),
                 token: settings.token.clone(),
+                sender: Sender { run: id.run_id.clone(), container: traceparent.clone() },
                 origin: Arc::new(origin),
                 masker: masker.clone(),
                 mask_file: Arc::new(std::sync::Mutex::new(MaskFile::beside(&container.record))),

@@ -6,13 +6,14 @@ use futures_util::future::BoxFuture;
 use tenon_agent::AgentOptions;
 use tenon_reporter::otlp::{Client, Destination, ExportError, Rejection, Signal};
 use tenon_task::step_spans::{
-    ExportOutcome, ExportTraceServiceRequest, SpanBackend, SpanForwarder,
+    ExportOutcome, ExportTraceServiceRequest, SpanBackend, SpanDelivery, SpanForwarder,
 };
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
 use crate::args::AgentArgs;
 use crate::exit::{Exit, Failure};
+use crate::signals::Signals;
 use crate::terminal;
 
 struct OtlpBackend(Client);
@@ -35,13 +36,39 @@ impl SpanBackend for OtlpBackend {
     }
 }
 
-/// Enables the features that `args` request. The metrics are served until the returned tasks are
-/// dropped.
-pub async fn start(args: &AgentArgs, options: &mut AgentOptions) -> Result<JoinSet<()>, Failure> {
+/// The background tasks of an agent's telemetry. They stop when this value is dropped.
+pub struct Telemetry {
+    _metrics_server: JoinSet<()>,
+    spans: Option<SpanDelivery>,
+}
+
+impl Telemetry {
+    /// Sends the spans that still wait for the tracing backend, and reports those that are lost. A
+    /// signal ends the wait.
+    pub async fn finish(self) {
+        let Some(spans) = self.spans else { return };
+        let Ok(mut signals) = Signals::listen() else { return };
+        let lost = tokio::select! {
+            lost = spans.finish() => lost,
+            _ = signals.next() => return,
+        };
+        if lost > 0 {
+            terminal::note(&format!(
+                "the tracing backend is unavailable, so spans of steps are lost: {lost}"
+            ));
+        }
+    }
+}
+
+/// Enables the features that `args` request.
+pub async fn start(args: &AgentArgs, options: &mut AgentOptions) -> Result<Telemetry, Failure> {
+    let mut spans = None;
     if let Some(url) = &args.otlp_endpoint {
         let backend = Arc::new(OtlpBackend(create_client(url)?));
-        options.span_forwarder =
-            Some(SpanForwarder::new(backend, options.metrics.step_spans.clone()));
+        let (forwarder, delivery) =
+            SpanForwarder::start(backend, options.metrics.step_spans.clone());
+        options.span_forwarder = Some(forwarder);
+        spans = Some(delivery);
     }
     let mut tasks = JoinSet::new();
     if let Some(address) = args.metrics_listen {
@@ -54,7 +81,7 @@ pub async fn start(args: &AgentArgs, options: &mut AgentOptions) -> Result<JoinS
         terminal::note(&format!("serving metrics at http://{bound}/metrics"));
         tasks.spawn(options.metrics.clone().serve(listener));
     }
-    Ok(tasks)
+    Ok(Telemetry { _metrics_server: tasks, spans })
 }
 
 fn create_client(url: &str) -> Result<Client, Failure> {
