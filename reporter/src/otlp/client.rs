@@ -30,10 +30,9 @@ const MAX_RESPONSE_BYTES: usize = 64 << 10;
 /// Maximum number of characters that are quoted from a backend's message.
 const MAX_MESSAGE_CHARS: usize = 300;
 /// The gRPC codes after which a request can be repeated.
-const TEMPORARY_GRPC_CODES: [Code; 7] = [
+const TEMPORARY_GRPC_CODES: [Code; 6] = [
     Code::Cancelled,
     Code::DeadlineExceeded,
-    Code::ResourceExhausted,
     Code::Aborted,
     Code::OutOfRange,
     Code::Unavailable,
@@ -165,7 +164,7 @@ impl Client {
             return Err(RequestFailure::from_transport(source));
         }
         let why = format!("gRPC code {:?} {}", status.code(), quote(status.message()));
-        if TEMPORARY_GRPC_CODES.contains(&status.code()) {
+        if is_temporary(&status) {
             return Err(RequestFailure::Temporary(why, None));
         }
         Err(RequestFailure::Permanent(why))
@@ -206,6 +205,19 @@ impl Client {
     }
 }
 
+/// Returns whether a request can be repeated after this gRPC status. A backend that has no resources
+/// must ask for it, because it uses the same code for requests that are too large. Repeating those
+/// would block all later data.
+fn is_temporary(status: &tonic::Status) -> bool {
+    const RETRY_INFO: &[u8] = b"google.rpc.RetryInfo";
+    match status.code() {
+        Code::ResourceExhausted => {
+            status.details().windows(RETRY_INFO.len()).any(|bytes| bytes == RETRY_INFO)
+        }
+        code => TEMPORARY_GRPC_CODES.contains(&code),
+    }
+}
+
 fn create_channel(
     url: &str,
     certificates: &Certificates,
@@ -242,4 +254,19 @@ fn describe(error: &dyn Error) -> String {
 /// Shortens a backend's message, and escapes its control characters.
 fn quote(message: &str) -> String {
     format!("{:?}", message.chars().take(MAX_MESSAGE_CHARS).collect::<String>())
+}
+
+#[cfg(test)]
+mod tests {
+    use tonic::Status;
+
+    use super::*;
+
+    #[test]
+    fn a_request_that_is_too_large_is_not_repeated_but_a_throttled_one_is() {
+        assert!(!is_temporary(&Status::resource_exhausted("received message larger than max")));
+        let details = b"\x1a\x2a\x0a\x28type.googleapis.com/google.rpc.RetryInfo"[..].into();
+        assert!(is_temporary(&Status::with_details(Code::ResourceExhausted, "slow down", details)));
+        assert!(is_temporary(&Status::unavailable("restarting")));
+    }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tenon_engine::RunId;
 use tenon_history::ReadResult;
 use tenon_query::lines::ends_failed_step;
-use tenon_reporter::otlp::{Destination, Signal, SpanExporter};
+use tenon_reporter::otlp::{Destination, Rejection, Signal, SpanExporter};
 use tenon_reporter::spans::{RunTrace, Span};
 
 use super::open_store;
@@ -22,25 +22,32 @@ const SPANS_PER_REQUEST: usize = 64;
 /// Exports the trace of a run to the OpenTelemetry backend at `address`. Without an address, uses
 /// the environment variables of OpenTelemetry. If the export fails, only prints a note.
 pub async fn export_trace(address: Option<&str>, state_dir: &Path, run: RunId) {
+    let (mut total, mut accepted, mut first_error) = (0, 0, None);
     let sent = async {
         let destination = Destination::find(Signal::Traces, address);
         let destination = destination.map_err(|error| error.to_string())?;
         let Some(destination) = destination else { return Ok(()) };
         let exporter = SpanExporter::new(destination).map_err(|error| error.to_string())?;
         let spans = create_spans(state_dir, run).map_err(|error| error.to_string())?;
-        let mut refused = None;
+        total = spans.len() as u64;
         for batch in spans.chunks(SPANS_PER_REQUEST) {
-            let dropped = exporter.export(batch.to_vec()).await;
-            refused = refused.or(dropped.map_err(|error| error.to_string())?);
+            let count = batch.len() as u64;
+            let outcome = exporter.export(batch.to_vec()).await;
+            let rejection = outcome.unwrap_or_else(|error| Some(Rejection { count, error }));
+            accepted += count - rejection.as_ref().map_or(0, |rejection| rejection.count);
+            first_error = first_error.take().or(rejection.map(|rejection| rejection.to_string()));
         }
-        refused.map_or(Ok(()), |error| Err(error.to_string()))
+        Ok(())
     };
-    let why = match tokio::time::timeout(EXPORT_TIMEOUT, sent).await {
-        Ok(Ok(())) => return,
-        Ok(Err(why)) => why,
-        Err(_) => format!("the backend did not accept it within {} s", EXPORT_TIMEOUT.as_secs()),
+    let sent = tokio::time::timeout(EXPORT_TIMEOUT, sent).await.unwrap_or_else(|_| {
+        Err(format!("the backend did not accept it within {} s", EXPORT_TIMEOUT.as_secs()))
+    });
+    let Some(why) = first_error.or(sent.err()) else { return };
+    let lost = match total - accepted {
+        0 => String::new(),
+        lost => format!("; {lost} of {total} spans are lost"),
     };
-    terminal::note(&format!("the trace of run {run} is incomplete: {why}"));
+    terminal::note(&format!("the trace of run {run} is incomplete: {why}{lost}"));
 }
 
 fn create_spans(state_dir: &Path, run: RunId) -> tenon_reporter::Result<Vec<Span>> {
