@@ -205,6 +205,22 @@ fn the_parts_of_a_test_suite_run_on_several_agents() {
 }
 
 #[test]
+fn the_critical_path_shows_why_a_run_is_slow() {
+    let world = World::start();
+    let reader = Reader::open(&world, "slow-run");
+    reader.shop.commit("topic-1", &reader.files(), "Add the pipeline");
+    let explained = reader.run("tenon runs explain", 0).stdout;
+    let (_, path) = explained.split_once("Critical path").expect(&explained);
+    // The times differ from run to run, so only the tasks and their steps are compared.
+    let steps = |table: &str| -> Vec<String> {
+        let rows = table.lines().filter(|row| row.contains(" step "));
+        rows.map(|row| row.split_whitespace().skip(2).collect::<Vec<_>>().join(" ")).collect()
+    };
+    assert_eq!(steps(path), steps(reader.shown("Critical path")), "{explained}");
+    assert_eq!(steps(path).len(), 4);
+}
+
+#[test]
 fn a_red_pull_request_is_reproduced_and_fixed() {
     const STATUS: &str = "Pipelines as Code CI / all checks";
     let world = World::start();
