@@ -99,6 +99,12 @@ impl EventHeader {
         if self.has_rules_of_generation_17() { PatternSyntax::Go } else { PatternSyntax::Rust }
     }
 
+    /// Returns the value for a key of an event, unless it is only a placeholder. Runs before
+    /// generation 17 keep their placeholders, because older coordinators store them too.
+    pub(crate) fn if_known<T>(&self, is_known: bool, value: T) -> Option<T> {
+        (is_known || !self.has_rules_of_generation_17()).then_some(value)
+    }
+
     /// See [`crate::run_context::RunContext::is_local`].
     pub(crate) fn is_local(&self) -> bool {
         self.description.as_ref().is_some_and(|description| description.is_local())

@@ -462,7 +462,8 @@ impl Run {
         if let Some(printed) = state.attempt.printed {
             let mut event = self.custom_event(index, Kind::StepEnd, now);
             event.status = Some(verdict.kind.event_status());
-            event.exit_code = Some(i32::from(verdict.kind != TaskRunOutcomeKind::Succeeded));
+            let placeholder = i32::from(verdict.kind != TaskRunOutcomeKind::Succeeded);
+            event.exit_code = self.header.if_known(false, placeholder);
             event.duration_ms = Some((now.0 - printed.0).max(0));
             log.push(&mut self.header, event);
         }

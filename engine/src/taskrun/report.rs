@@ -211,6 +211,12 @@ impl TaskRunState {
             end.ending,
             Ending::Error | Ending::OomKilled | Ending::TimeoutExceeded | Ending::Cancelled
         );
+        // For the other endings, the exit code is a placeholder that only Tekton's status needs.
+        let has_exit_code = match end.ending {
+            Ending::Completed | Ending::Continued => true,
+            Ending::Error | Ending::OomKilled => end.exit_code != 0,
+            Ending::Skipped | Ending::TimeoutExceeded | Ending::Cancelled => false,
+        };
         if failed && end.exit_code == 0 {
             end.exit_code = 1;
         }
@@ -231,12 +237,13 @@ impl TaskRunState {
         };
         let step = &mut self.attempt.steps[index];
         let began = end.started_at.or(step.started).unwrap_or(time);
+        let has_begun = step.started.is_some();
         let mut event = self.step_event(ctx, Kind::StepEnd, time, index);
         event.status = Some(status);
         event.reason = Some(end.ending.as_str().to_owned());
         event.message = crate::event_buffer::non_empty(&end.message);
-        event.exit_code = Some(end.exit_code);
-        event.duration_ms = Some((time.0 - began.0).max(0));
+        event.exit_code = ctx.header.if_known(has_exit_code, end.exit_code);
+        event.duration_ms = ctx.header.if_known(has_begun, (time.0 - began.0).max(0));
         event.usage = end.usage.and_then(ResourceUsage::known);
         record_image(ctx, &mut event, &end.image_id, &mut end.image_fingerprint);
         self.attempt.steps[index].end = Some((time, end));
@@ -275,25 +282,46 @@ impl TaskRunState {
             let mut event = self.step_event(ctx, Kind::StepEnd, time, index);
             event.status = Some(status);
             event.reason = crate::event_buffer::non_empty(why);
-            event.exit_code = Some(1);
-            event.duration_ms = Some(duration);
+            event.exit_code = ctx.header.if_known(false, 1);
+            event.duration_ms = ctx.header.if_known(started.is_some(), duration);
             ctx.log.push(ctx.header, event);
         }
         for index in 0..self.attempt.sidecars.len() {
-            let sidecar = &self.attempt.sidecars[index];
-            if sidecar.started.is_some() && sidecar.end.is_none() {
-                let end = SidecarEnd {
-                    time,
-                    exit_code: 0,
-                    stopped: true,
-                    oom_killed: false,
-                    image_id: String::new(),
-                    image_fingerprint: String::new(),
-                    container_id: String::new(),
-                };
-                self.sidecar_ended(ctx, index, end, None);
-            }
+            self.close_sidecar(ctx, index, time, status, why);
         }
+    }
+
+    /// Emits the `sidecar-end` event of a running sidecar whose end the agent has not reported.
+    fn close_sidecar(
+        &mut self,
+        ctx: &mut Context<'_>,
+        index: usize,
+        time: Time,
+        status: Status,
+        why: &str,
+    ) {
+        let sidecar = &mut self.attempt.sidecars[index];
+        let Some(began) = sidecar.started.filter(|_| sidecar.end.is_none()) else { return };
+        sidecar.end = Some(SidecarEnd {
+            time,
+            exit_code: 0,
+            stopped: true,
+            oom_killed: false,
+            image_id: String::new(),
+            image_fingerprint: String::new(),
+            container_id: String::new(),
+        });
+        let mut event = self.sidecar_event(ctx, Kind::SidecarEnd, time, index);
+        event.status = Some(Status::Succeeded);
+        let is_interrupted =
+            matches!(status, Status::InfraFailed | Status::Timeout | Status::Cancelled);
+        if is_interrupted && ctx.header.has_rules_of_generation_17() {
+            event.status = Some(status);
+            event.reason = crate::event_buffer::non_empty(why);
+        }
+        event.exit_code = ctx.header.if_known(false, 0);
+        event.duration_ms = Some((time.0 - began.0).max(0));
+        ctx.log.push(ctx.header, event);
     }
 
     fn sidecar_event(

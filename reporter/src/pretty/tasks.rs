@@ -237,9 +237,10 @@ impl Tasks {
                     row.step = None;
                 }
                 let failed = matches!(event.status, Some(Status::Failed | Status::Timeout));
-                let how = match event.status {
-                    Some(Status::Timeout) => "timed out".to_owned(),
-                    _ => format!("ended with exit code {}", event.exit_code.unwrap_or(0)),
+                let how = match (event.status, event.exit_code) {
+                    (Some(Status::Timeout), _) => "timed out".to_owned(),
+                    (_, Some(code)) => format!("ended with exit code {code}"),
+                    (_, None) => "failed".to_owned(),
                 };
                 if failed && (ran || output.is_some()) {
                     let output = output.unwrap_or_default();

@@ -242,8 +242,9 @@ fn container_span(context: &RunContext, event: &Event, attribute: &str) -> Optio
     add_attempt(&mut span, event);
     add_outcome(&mut span, event);
     span.add_text(attribute, Some(name));
-    let has_run = !matches!(event.status, Some(Status::NotRun | Status::Skipped));
-    span.add_number("process.exit.code", event.exit_code.filter(|_| has_run));
+    // In the events of earlier releases, the other steps have a placeholder.
+    let has_exited = matches!(event.status, Some(Status::Succeeded | Status::Failed));
+    span.add_number("process.exit.code", event.exit_code.filter(|_| has_exited));
     span.add_text("tenon.result", event.status.map(result_name));
     Some(span)
 }
