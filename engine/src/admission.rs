@@ -4,6 +4,7 @@
 //! the run waits, is rejected, or cancels the others. Waiting runs start in the order of their
 //! priority and age as soon as the group has room.
 
+use crate::cancellation::{CancelCause, Canceller};
 use crate::command::{CancelMode, Submission};
 use crate::event_buffer::EventBuffer;
 use crate::groups::{Group, GroupId};
@@ -130,7 +131,9 @@ impl Engine {
                 true => CancelMode::Cancelled,
                 false => CancelMode::CancelledRunFinally,
             };
-            self.change(run, now, |run, now| run.cancel(now, log, mode, &why));
+            let canceller =
+                Canceller { replaced_by: Some(by.run), ..CancelCause::ConcurrencyGroup.into() };
+            self.change(run, now, |run, now| run.cancel(now, log, mode, canceller, &why));
         }
     }
 

@@ -13,6 +13,7 @@ use tenon_tekton::names::claim_name;
 use tenon_tekton::snapshots::initial_snapshots;
 use tenon_tekton::v1::{Param, Pipeline, PipelineRun, StepAction, Task, TaskRun, WorkspaceBinding};
 
+use crate::cancellation::Canceller;
 use crate::claims::{MergeId, MergeOutcome, claim_key, private_claim_names};
 use crate::custom::{CustomTaskUpdate, Decision};
 use crate::rerun::Rerun;
@@ -86,6 +87,9 @@ pub enum Command {
         run: RunId,
         /// Whether running tasks may finish, and whether `finally` tasks still run.
         mode: CancelMode,
+        /// Who or what cancels the run.
+        #[serde(default, skip_serializing_if = "Canceller::is_default")]
+        canceller: Canceller,
         /// The reason for the cancellation, which is shown to users.
         message: String,
     },
@@ -98,6 +102,9 @@ pub enum Command {
         run: RunId,
         /// The name of the TaskRun.
         task_run: String,
+        /// The name of the user who cancels the TaskRun. Empty if it is unknown.
+        #[serde(default, skip_serializing_if = "String::is_empty")]
+        by: String,
         /// The reason for the cancellation, which is shown to users.
         message: String,
     },

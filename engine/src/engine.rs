@@ -169,12 +169,14 @@ impl Engine {
             Command::Decide { run, task, decision, .. } => {
                 self.change(run, now, |run, now| run.decide(now, &mut log, &task, &decision));
             }
-            Command::Cancel { run, mode, message, .. } => {
-                self.change(run, now, |run, now| run.cancel(now, &mut log, mode, &message));
-            }
-            Command::CancelTask { run, task_run, message, .. } => {
+            Command::Cancel { run, mode, canceller, message, .. } => {
                 self.change(run, now, |run, now| {
-                    run.cancel_task(now, &mut log, &task_run, &message);
+                    run.cancel(now, &mut log, mode, canceller, &message);
+                });
+            }
+            Command::CancelTask { run, task_run, by, message, .. } => {
+                self.change(run, now, |run, now| {
+                    run.cancel_task(now, &mut log, &task_run, &by, &message);
                 });
             }
             Command::Release { run, .. } => self.release(run, now, &mut log),

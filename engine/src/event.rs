@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use tenon_tekton::names::without_random_suffix;
 use tenon_tekton::v1::ParamValue;
 
+use crate::cancellation::Cancellation;
 use crate::directory_cache::DirectoryCacheUse;
 pub use crate::event_context::{ArtifactUpload, EventOrigin};
 use crate::event_schema::ParamValues;
@@ -179,11 +180,18 @@ pub struct Event {
     /// A text for people. Its wording can change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
-    /// The exit code.
+    /// Who or what has cancelled the run. A cancelled run in which a task has failed has the status
+    /// `failed`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-kinds" = ["run-end"]))]
+    pub cancellation: Option<Box<Cancellation>>,
+    /// The exit code. Absent for custom tasks, and for a step that never ran, was cancelled, timed
+    /// out or was lost with its agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-kinds" = ["step-end", "sidecar-end"]))]
     pub exit_code: Option<i32>,
-    /// The duration. For a task, it covers only this attempt.
+    /// The duration. For a task, it covers only this attempt. Absent for a step that never ran. On a
+    /// lost agent, it ends when the cluster notices the loss.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-kinds" = ["*-end", "task-retry", "task-lost"]))]
     pub duration_ms: Option<i64>,
@@ -362,6 +370,7 @@ impl Event {
             status: None,
             reason: None,
             message: None,
+            cancellation: None,
             exit_code: None,
             duration_ms: None,
             usage: None,

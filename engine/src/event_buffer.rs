@@ -5,6 +5,7 @@
 use serde::{Deserialize, Serialize};
 use tenon_tekton::when::PatternSyntax;
 
+use crate::cancellation::Cancellation;
 use crate::event::{Event, Kind};
 use crate::run_context::RunDescription;
 use crate::{RunId, Submission, Time, TraceContext};
@@ -51,6 +52,9 @@ pub(crate) struct EventHeader {
     /// `None` if the run has no context.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) description: Option<Box<RunDescription>>,
+    /// Set from the cancellation of the run until its `run-end` event.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) cancellation: Option<Box<Cancellation>>,
     next_run_seq: u64,
 }
 
@@ -63,6 +67,7 @@ impl EventHeader {
             pipeline_run: None,
             trace,
             description: None,
+            cancellation: None,
             next_run_seq: 1,
         }
     }

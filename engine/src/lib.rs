@@ -9,6 +9,7 @@
 mod admission;
 pub mod artifacts;
 mod build_key;
+pub mod cancellation;
 pub mod claims;
 pub mod cluster_run;
 pub mod codes;

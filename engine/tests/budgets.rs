@@ -472,7 +472,13 @@ fn one_command_starts_only_one_oversized_run_and_the_queue_continues_after_a_res
     let ended = |engine: &Engine| runs.map(|run| engine.outcome(run).is_some());
     assert_eq!(ended(&engine), [false; 4]);
     let (mode, message) = (CancelMode::Cancelled, String::new());
-    engine.apply(Command::Cancel { time: Time(2), run: runs[0], mode, message });
+    engine.apply(Command::Cancel {
+        time: Time(2),
+        run: runs[0],
+        mode,
+        canceller: Default::default(),
+        message,
+    });
     assert_eq!(ended(&engine), [true, true, false, false]);
 
     let mut restored = Engine::starting_at(engine.next_seq());
@@ -754,7 +760,13 @@ fn runs_whose_cache_keys_exceed_their_budgets_share_the_work_limit_of_a_command(
         .map(|number| submit(&mut engine, number, super::origins::manual(), in_group(400)))
         .collect();
     let (time, mode, message) = (Time(2), CancelMode::Cancelled, String::new());
-    engine.apply(Command::Cancel { time, run: first, mode, message });
+    engine.apply(Command::Cancel {
+        time,
+        run: first,
+        mode,
+        canceller: Default::default(),
+        message,
+    });
     for expected in 1..=queued.len() {
         assert_eq!(queued.iter().filter_map(|run| engine.outcome(*run)).count(), expected);
         engine.apply(Command::Tick { time });

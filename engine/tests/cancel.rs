@@ -1,12 +1,13 @@
 //! Tests of the three ways to cancel a run.
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::sim::*;
-use tenon_engine::Work;
+use tenon_engine::cancellation::CancelCause;
 use tenon_engine::command::CancelMode;
-use tenon_engine::event::Status;
+use tenon_engine::event::{Kind, Status};
 use tenon_engine::report::{Ending, Outcome, StepEnd};
+use tenon_engine::{Command, Report, Submission, Work};
 
 /// Starts a run in which the task `slow` hangs and the task `next` waits for it. `report` is a
 /// `finally` task.
@@ -238,7 +239,7 @@ fn a_task_that_succeeds_before_it_is_stopped_counts_as_succeeded() {
 #[test]
 fn an_abandoned_run_ends_as_infrastructure_failure() {
     let mut sim = hanging();
-    sim.apply(tenon_engine::Command::Abandon {
+    sim.apply(Command::Abandon {
         time: sim.now,
         run: sim.run,
         message: "the coordinator died".to_owned(),
@@ -259,7 +260,7 @@ fn a_cancelled_task_ends_the_run_after_its_finally_tasks() {
     let cancel = |sim: &mut Sim, task_run: &str| {
         let (time, run) = (sim.now, sim.run);
         let (task_run, message) = (task_run.to_owned(), "by a user".to_owned());
-        sim.apply(tenon_engine::Command::CancelTask { time, run, task_run, message });
+        sim.apply(Command::CancelTask { time, run, task_run, by: "bob".to_owned(), message });
     };
     cancel(&mut sim, "pr-unknown");
     assert_eq!(sim.engine.pending_work(), []);
@@ -277,4 +278,96 @@ fn a_cancelled_task_ends_the_run_after_its_finally_tasks() {
         ["pr-report", "pr-slow"],
         "the task is not retried, and its successor does not start"
     );
+}
+
+fn with_generation(generation: u32, mut run: Submission) -> Submission {
+    run.context.get_or_insert_default().generation = Some(generation);
+    run
+}
+
+fn final_cancellation(sim: &mut Sim) -> Value {
+    sim.finish();
+    json!(sim.events.last().expect("the end of the run").cancellation)
+}
+
+#[test]
+fn the_end_of_a_run_names_its_first_cancellation_unless_older_coordinators_must_agree() {
+    let by_ann = json!({"cause": "request", "by": "ann", "message": "by a test"});
+    for status in ["", "PipelineRunPending"] {
+        for (generation, expected) in [(16, &Value::Null), (17, &by_ann)] {
+            let spec = json!({"tasks": [task("slow", &[], json!({}))]});
+            let mut run = pipeline_run(json!({"status": status, "pipelineSpec": spec}));
+            run.can_be_released = true;
+            let mut sim =
+                Sim::new(with_generation(generation, run)).does("slow", &[AgentBehavior::Hangs]);
+            sim.settle();
+            sim.cancel(CancelMode::StoppedRunFinally);
+            let (time, run, mode) = (sim.now, sim.run, CancelMode::Cancelled);
+            let (canceller, message) = (CancelCause::Deletion.into(), String::new());
+            sim.apply(Command::Cancel { time, run, mode, canceller, message });
+            assert_eq!(final_cancellation(&mut sim), *expected, "{status} {generation}");
+            assert_eq!(sim.condition().2, "PipelineRun \"pr\" was cancelled");
+        }
+    }
+}
+
+#[test]
+fn a_run_names_a_cancelled_task_or_its_own_specification_as_the_cause() {
+    let spec = json!({"tasks": [task("slow", &[], json!({}))]});
+    let submitted = pipeline_run(json!({"status": "Cancelled", "pipelineSpec": spec}));
+    let mut sim = Sim::new(with_generation(17, submitted));
+    assert_eq!(final_cancellation(&mut sim), json!({"cause": "submission"}));
+
+    let mut sim = Sim::new(with_generation(17, pipeline(spec)));
+    let (time, run, task_run) = (sim.now, sim.run, "pr-slow".to_owned());
+    sim.apply(Command::CancelTask {
+        time,
+        run,
+        task_run,
+        by: "bob".into(),
+        message: String::new(),
+    });
+    let expected =
+        json!({"cause": "task", "by": "bob", "message": "its TaskRun pr-slow was cancelled"});
+    assert_eq!(final_cancellation(&mut sim), expected);
+}
+
+#[test]
+fn only_a_step_that_has_exited_by_itself_has_an_exit_code_in_its_event() {
+    let steps = ["failed", "timed-out", "cancelled", "skipped", "lost", "not-run"]
+        .map(|name| json!({"name": name, "image": "busybox", "script": "echo"}));
+    let sidecars = json!([{"name": "db", "image": "busybox"}]);
+    let run = task_run(json!({"taskSpec": {"steps": steps, "sidecars": sidecars}}));
+    let mut sim = Sim::new(with_generation(17, run));
+    let (attempt, time) = (sim.start_next(), sim.now);
+    sim.report(&attempt, Report::SidecarStarted { time, sidecar: "db".to_owned() });
+    for (step, ending, started_at) in [
+        ("failed", Ending::Error, Some(time)),
+        ("timed-out", Ending::TimeoutExceeded, Some(time)),
+        ("cancelled", Ending::Cancelled, Some(time)),
+        ("skipped", Ending::Skipped, None),
+    ] {
+        let (step, exit_code) = (step.to_owned(), 1);
+        sim.step_ended(
+            &attempt,
+            StepEnd { step, exit_code, ending, started_at, ..StepEnd::default() },
+        );
+    }
+    sim.report(&attempt, Report::StepStarted { time, step: "lost".to_owned() });
+    let (reason, message) = ("infra/agent-lost".to_owned(), String::new());
+    sim.end(&attempt, Outcome::Infra { reason, message });
+
+    let ends = sim.events.iter().filter(|end| matches!(end.kind, Kind::StepEnd | Kind::SidecarEnd));
+    let ends: Vec<Value> =
+        ends.map(|end| json!([end.status, end.exit_code, end.duration_ms.is_some()])).collect();
+    let expected = json!([
+        ["failed", 1, true],
+        ["timeout", null, true],
+        ["cancelled", null, true],
+        ["skipped", null, false],
+        ["infrafailed", null, true],
+        ["not-run", null, false],
+        ["infrafailed", null, true],
+    ]);
+    assert_eq!(json!(ends), expected);
 }

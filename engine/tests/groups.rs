@@ -114,7 +114,13 @@ fn runs_of_a_group_run_one_after_the_other() {
     );
     // Cancelling a waiting run does not affect the others.
     let (time, message) = (story.now, String::new());
-    story.apply(Command::Cancel { time, run: id(2), mode: CancelMode::Cancelled, message });
+    story.apply(Command::Cancel {
+        time,
+        run: id(2),
+        mode: CancelMode::Cancelled,
+        canceller: Default::default(),
+        message,
+    });
     assert_eq!(story.running(), [1, 5, 6]);
     story.end(1);
     assert_eq!(story.running(), [3, 5, 6]);
@@ -194,6 +200,19 @@ fn a_run_can_replace_the_others_of_its_group() {
     let report = Report::ended(time, Outcome::Stopped);
     story.apply(Command::Report { time, attempt, report });
     assert_eq!(story.running(), [4]);
+}
+
+#[test]
+fn a_replaced_run_names_its_successor() {
+    let mut story = GroupTest::new();
+    let mut first = pipeline_run(json!({"pipelineSpec": {"tasks": [task("t", &[], json!({}))]}}));
+    first.context.get_or_insert_default().generation = Some(17);
+    story.submit_as(1, &[DEPLOY], first);
+    story.submit(2, &[DEPLOY, ("concurrency-policy", "cancel-running")]);
+    let end = story.events.iter().find(|event| event.kind == Kind::RunEnd).expect("an end");
+    let message = "replaced by run run-2 of the same concurrency group \"deploy\"";
+    let expected = json!({"cause": "concurrency-group", "message": message, "replacedBy": id(2)});
+    assert_eq!(json!(end.cancellation), expected);
 }
 
 #[test]

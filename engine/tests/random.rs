@@ -309,7 +309,13 @@ fn simulate(seed: u64) -> Vec<Event> {
                 _ => CancelMode::StoppedRunFinally,
             };
             let message = "random".to_owned();
-            world.apply(Command::Cancel { time: skewed, run, mode, message });
+            world.apply(Command::Cancel {
+                time: skewed,
+                run,
+                mode,
+                canceller: Default::default(),
+                message,
+            });
         }
         if random.one_in(10) {
             world.apply(Command::Release { time: skewed, run });

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 use tenon_tekton::Object;
 use tenon_tekton::v1::{PipelineRun, PipelineRunStatus, TaskRun};
 
+use tenon_engine::cancellation::{CancelCause, Canceller};
 use tenon_engine::command::{CancelMode, RunObject, Submission};
 use tenon_engine::event::{Event, Kind, Status};
 use tenon_engine::report::{Ending, Outcome, Report, StepEnd};
@@ -207,6 +208,7 @@ impl Sim {
             time: self.now,
             run: self.run,
             mode,
+            canceller: Canceller::user(CancelCause::Request, "ann"),
             message: "by a test".to_owned(),
         });
     }

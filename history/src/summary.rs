@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use tenon_engine::cancellation::Cancellation;
 use tenon_engine::event::{Event, Kind, Status, pipeline_name};
 use tenon_engine::test_summary::{TestFailure, TestSummary};
 use tenon_engine::usage::ResourceUsage;
@@ -129,6 +130,9 @@ pub struct Summary {
     /// A human-readable message that explains the status.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
+    /// Who or what has cancelled the run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cancellation: Option<Box<Cancellation>>,
     /// The time when the run started.
     pub started: Time,
     /// The time when the run ended, or `None` if it is still in progress.
@@ -197,6 +201,7 @@ impl Summary {
             status: RunStatus::Running,
             reason: None,
             message: None,
+            cancellation: None,
             started,
             ended: None,
             tasks: TaskCounts::default(),
@@ -267,6 +272,7 @@ impl Summary {
                 self.status = event.status.map_or(RunStatus::Failed, RunStatus::from);
                 self.reason.clone_from(&event.reason);
                 self.message = event.message.as_deref().map(|message| self.shorten(message));
+                self.cancellation.clone_from(&event.cancellation);
                 self.exit_code = self.status.exit_code();
                 self.tasks.running = 0;
             }

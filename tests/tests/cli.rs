@@ -97,6 +97,7 @@ fn interrupting_once_cancels_and_runs_finally() {
     assert!(events.contains(r#""line":"cleaned""#), "{events}");
     let end = events.lines().last().unwrap();
     assert!(end.contains(r#""status":"cancelled""#), "{end}");
+    assert!(end.contains(r#"{"cause":"request","message":"cancelled by a signal"}"#), "{end}");
 }
 
 #[test]

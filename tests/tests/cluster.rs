@@ -147,6 +147,8 @@ fn a_run_can_be_cancelled_from_here_and_from_there() {
     fleet.ask(&["runs", "cancel", &id, "--now", "--message", "enough"]).expect(0);
     let log = fleet.ask(&["logs", &id, "--follow", "-o", "json"]).expect(0);
     assert_eq!(log.events().last().unwrap()["status"], "cancelled");
+    assert_eq!(log.events().last().unwrap()["cancellation"]["message"], "enough");
+    assert!(fleet.ask(&["runs", "show", &id]).expect(0).stdout.contains(": enough"));
     assert_eq!(log.log(), ["started"]);
     // Cancelling the run a second time has no effect.
     fleet.ask(&["runs", "cancel", &id]).expect(0);

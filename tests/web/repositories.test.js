@@ -167,8 +167,10 @@ spec: {pipelineSpec: {tasks: [{name: go-live, taskRef: {apiVersion: tenon.dev/v1
     await page.goto(`${server}/waiting?run=${run}`);
     await page.getByRole('heading', { name: /Needs approval/ }).waitFor();
     assert.equal(await page.getByRole('button', { name: /Approve|Cancel/ }).count(), 0);
-    await tenon(admin, 'runs', 'cancel', run);
+    await tenon(admin, 'runs', 'cancel', run, '--message', 'for members only');
     await page.getByRole('heading', { name: /Cancelled/ }).waitFor();
+    const reason = await page.getByRole('region', { name: 'Reason for the cancellation' }).innerText();
+    assert.match(reason, /^Cancelled\s+cancelled on request$/);
 
     await page.getByRole('link', { name: 'Tenon' }).click();
     await page.locator('[data-repository=shop] > a').click();

@@ -1,5 +1,5 @@
 // The summary at the top of the run page: the failed step with an excerpt of its log, or the reason why the run is
-// waiting.
+// waiting or was cancelled.
 
 import { html, useLayoutEffect, useState } from './base.js';
 import { stripAnsi } from './ansi.js';
@@ -52,6 +52,18 @@ export function RunSummary({ view, failedStep }) {
     </a>`}
     ${excerpt && html`<p class="muted">${excerpt.hasErrorLine ? 'The most likely cause is highlighted.' : excerpt.lines.length ? 'These are the last lines of the log.' : 'This step produced no output.'} <a href=${excerpt.lineNumber ? `${logUrl}#L${excerpt.lineNumber}` : logUrl}>Open the log</a></p>`}
   </section>`;
+}
+
+/**
+ * Says who or what has cancelled a run, and links to the run that has replaced it.
+ * @param {{ run: RunTasks['run'] }} props
+ */
+export function RunCancellation({ run }) {
+  if (!run.cancellation) return null;
+  const { by, message, replacedBy } = run.cancellation;
+  return html`<section class="notice" aria-label="Reason for the cancellation">
+    <p><b>Cancelled${by && ` by ${sanitize(by)}`}</b></p><p>${sanitize(message)}</p>
+    ${replacedBy && html`<p><a href=${buildPath('runs', replacedBy)}>Open the run that has replaced it</a></p>`}</section>`;
 }
 
 /**

@@ -10,7 +10,7 @@ import { RunArtifacts } from './artifacts.js';
 import { Duration, RelativeTime, RemainingTime } from './clocks.js';
 import { ActionButton, DenialReasons, ErrorNotice, Loading, useApi, useDenialReason } from './components.js';
 import { ClaimWait, CriticalPath } from './criticalpath.js';
-import { RunSummary } from './excerpt.js';
+import { RunCancellation, RunSummary } from './excerpt.js';
 import { OriginFacts } from './facts.js';
 import { Workspaces } from './files.js';
 import { formatBytes, formatCount, formatValue, pluralize, sanitize, sanitizeLines, shortenWaitReason } from './format.js';
@@ -185,6 +185,7 @@ function RunLayout({ view, selection, isExplicit }) {
     <div class="side"><div class="about">
       ${isMember && view.tasks.some(isWaitingForApproval) && html`<${PendingApprovals} view=${view} />`}
       ${isMember && html`<${RunActivity} view=${view} />`}
+      <${RunCancellation} run=${run} />
       <${RunSummary} view=${view} failedStep=${findFailedStep(view)} />
       <${FailedTests} run=${run} />
       <${ClaimWait} run=${run} />

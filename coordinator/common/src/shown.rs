@@ -10,7 +10,8 @@ use tenon_engine::test_summary::{TestFailure, TestSummary};
 use tenon_engine::{Time, VerifiedOrigin};
 use tenon_history::{CommitDetails, RunStatus, Summary};
 use tenon_proto::control::v1::{
-    CachedTask, Run, RunOrigin, RunTests, RunUsage, TaskCounts, TaskTests, TestCase,
+    CachedTask, Run, RunCancellation, RunOrigin, RunTests, RunUsage, TaskCounts, TaskTests,
+    TestCase,
 };
 use tenon_proto::run_name::RunName;
 use tenon_proto::test_names::has_passed;
@@ -43,6 +44,12 @@ pub fn summary_with_origin(
         status: summary.status.as_str().to_owned(),
         reason: summary.reason.clone().unwrap_or_default(),
         message: display_message(summary.message.as_deref().unwrap_or_default()).to_owned(),
+        cancellation: summary.cancellation.as_deref().map(|cancellation| RunCancellation {
+            cause: cancellation.cause.as_str().to_owned(),
+            by: cancellation.by.clone(),
+            message: cancellation.reason().to_owned(),
+            replaced_by: cancellation.replaced_by.map(|run| run.to_string()),
+        }),
         created_at: Time(created).to_string(),
         started_at: (summary.status != RunStatus::Pending).then(|| summary.started.to_string()),
         ended_at: summary.ended.map(|ended| ended.to_string()),

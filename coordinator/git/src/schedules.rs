@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use tenon_backoff::Backoff;
-use tenon_engine::command::CancelMode;
+use tenon_engine::cancellation::{CancelCause, Canceller};
 use tenon_engine::origin::{Starter, StarterKind, VerifiedOrigin};
 use tenon_engine::{RunId, failed_start};
 use tenon_fault::{Fault, Result, codes};
@@ -344,9 +344,19 @@ impl GitService {
             let revision = self.fetch_source(schedule, source).await?;
             return self.start_source(schedule, source, &revision, key).await;
         }
+        let replaced = self.check_overlap(schedule)?;
+        let started = self.start_stored(schedule, key).await?;
+        self.replace(replaced, started).await
+    }
+
+    /// Starts a run from the files or the request that a schedule stores.
+    async fn start_stored(
+        &self,
+        schedule: &Schedule,
+        key: Option<IdempotencyKey>,
+    ) -> Result<StartedRun> {
         let starter = Starter::new(StarterKind::Schedule, &schedule.name);
         let params = schedule.params.clone();
-        self.handle_overlap(schedule).await?;
         if let Some(post) = &schedule.post {
             return self.post_schedule(schedule, post, key.map(|key| key.key)).await;
         }
@@ -372,7 +382,7 @@ impl GitService {
         revision: &RepositoryRevision,
         key: Option<IdempotencyKey>,
     ) -> Result<StartedRun> {
-        self.handle_overlap(schedule).await?;
+        let replaced = self.check_overlap(schedule)?;
         let request = StartRequest {
             pipeline: source.pipeline.clone(),
             params: schedule.params.clone(),
@@ -380,7 +390,8 @@ impl GitService {
             starter: Starter::new(StarterKind::Schedule, &schedule.name),
             key,
         };
-        self.start_revision(revision, &request).await
+        let started = self.start_revision(revision, &request).await?;
+        self.replace(replaced, started).await
     }
 
     /// Fetches the branch that a schedule follows.
@@ -415,12 +426,13 @@ impl GitService {
         Ok(previous.filter(|run| active.contains(run)))
     }
 
-    /// Fails or cancels the previous run of a schedule, if it is in progress and no overlap is allowed.
-    async fn handle_overlap(&self, schedule: &Schedule) -> Result<()> {
-        let Some(last) = self.find_active_run(schedule)? else { return Ok(()) };
+    /// Returns the run in progress that the next run of a schedule replaces, if any. Fails if the
+    /// next run must be skipped instead.
+    fn check_overlap(&self, schedule: &Schedule) -> Result<Option<RunId>> {
+        let Some(last) = self.find_active_run(schedule)? else { return Ok(None) };
         match schedule.overlap {
-            Overlap::Allow => Ok(()),
-            Overlap::Replace => self.replace(last).await,
+            Overlap::Allow => Ok(None),
+            Overlap::Replace => Ok(Some(last)),
             Overlap::Skip => Err(Fault::new(
                 codes::CONFLICT_RUN_ACTIVE,
                 "the previous run was still in progress",
@@ -429,13 +441,18 @@ impl GitService {
         }
     }
 
-    async fn replace(&self, run: RunId) -> Result<()> {
-        let (mode, message) =
-            (CancelMode::CancelledRunFinally, "the next scheduled run is due".to_owned());
-        let cancel = Cancel { time: now(), run, mode, message, now: false, forget: false };
+    /// Cancels the run `replaced`, if there is one, in favour of `started`, and returns `started`.
+    async fn replace(&self, replaced: Option<RunId>, started: StartedRun) -> Result<StartedRun> {
+        let replaced_by = started.run.id.parse().ok();
+        // A repeated request with the same idempotency key returns the previous run.
+        let Some(run) = replaced.filter(|run| Some(*run) != replaced_by) else {
+            return Ok(started);
+        };
+        let canceller = Canceller { replaced_by, ..CancelCause::Schedule.into() };
+        let cancel = Cancel::with_finally(now(), run, canceller);
         match self.cluster.perform(cancel.into(), Instant::now() + CHANGE_TIMEOUT).await {
             Err(fault) if fault.code() != codes::CONFLICT_RUN_ENDED => Err(fault),
-            _ => Ok(()),
+            _ => Ok(started),
         }
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use serde_json::Value;
 use tenon_builtin::drivers::{ChildRun, ChildRunControl, ChildRunOutcome};
 use tenon_common::children;
+use tenon_engine::cancellation::CancelCause;
 use tenon_engine::command::CancelMode;
 use tenon_engine::resolved::Reference;
 use tenon_engine::{RunId, Submission};
@@ -128,7 +129,7 @@ impl ChildRunControl for LocalRuns {
     async fn cancel(&self, id: &str, message: &str) -> Result<(), Trouble> {
         let mode = CancelMode::CancelledRunFinally;
         // If the run has already ended, the task reads its outcome.
-        let _ = self.runner.cancel(id.parse()?, mode, message, false).await;
+        let _ = self.runner.cancel(id.parse()?, mode, CancelCause::ParentRun, message, false).await;
         Ok(())
     }
 }

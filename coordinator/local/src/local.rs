@@ -17,6 +17,7 @@ use std::time::Duration;
 use tenon_builtin::drivers::{ExecutorPermissions, executors};
 use tenon_common::executor_link::{self, ExecutorLink, answer_of};
 use tenon_consensus::{ConfState, Core, LogOptions, LogWriter};
+use tenon_engine::cancellation::CancelCause;
 use tenon_engine::command::CancelMode;
 use tenon_engine::custom::Decision;
 use tenon_engine::origin::{Starter, StarterKind, VerifiedOrigin};
@@ -322,12 +323,12 @@ impl LocalCoordinator {
 
     /// Cancels a run. Its steps are killed after the grace period.
     pub async fn cancel(&self, run: RunId, mode: CancelMode, message: &str) -> Result<()> {
-        self.runner.cancel(run, mode, message, false).await
+        self.runner.cancel(run, mode, CancelCause::Request, message, false).await
     }
 
     /// Kills all steps of a run immediately, including those of `finally` tasks.
     pub async fn kill(&self, run: RunId, message: &str) -> Result<()> {
-        self.runner.cancel(run, CancelMode::Cancelled, message, true).await
+        self.runner.cancel(run, CancelMode::Cancelled, CancelCause::Request, message, true).await
     }
 
     /// Receives progress messages of the agent, for example about pulling images.
@@ -412,11 +413,12 @@ impl RunSubmitter {
         &self,
         run: RunId,
         mode: CancelMode,
+        cause: CancelCause,
         message: &str,
         immediately: bool,
     ) -> Result<()> {
-        let message = message.to_owned();
-        self.ask(Cancel { time: now(), run, mode, message, now: immediately, forget: false }).await
+        let cancel = Cancel::with_finally(now(), run, cause.into());
+        self.ask(Cancel { mode, message: message.to_owned(), now: immediately, ..cancel }).await
     }
 
     async fn ask(&self, command: impl Into<Command>) -> Result<()> {

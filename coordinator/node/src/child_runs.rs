@@ -7,7 +7,7 @@ use serde_json::Value;
 use tenon_builtin::drivers::{ChildRun, ChildRunControl, ExecutorPermissions, executors};
 use tenon_common::children::{self, ChildRefusal};
 use tenon_common::executor_link::{ExecutorLink, converse};
-use tenon_engine::command::CancelMode;
+use tenon_engine::cancellation::CancelCause;
 use tenon_engine::origin::RunPool;
 use tenon_engine::{RunId, VerifiedOrigin};
 use tenon_executor::{Task, Trouble};
@@ -243,9 +243,8 @@ impl ChildRunControl for NodeRuns {
     }
 
     async fn cancel(&self, id: &str, message: &str) -> Result<(), Trouble> {
-        let (run, time) = (id.parse()?, now());
-        let (mode, message) = (CancelMode::CancelledRunFinally, message.to_owned());
-        let cancel = Cancel { time, run, mode, message, now: false, forget: false };
+        let cancel = Cancel::with_finally(now(), id.parse()?, CancelCause::ParentRun.into());
+        let cancel = Cancel { message: message.to_owned(), ..cancel };
         match self.handle.perform(cancel.into(), Instant::now() + REQUEST_TIMEOUT).await {
             Err(fault) if fault.code() != codes::CONFLICT_RUN_ENDED => Err(to_trouble(fault)),
             _ => Ok(()),

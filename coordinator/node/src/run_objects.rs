@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 use tenon_common::children;
 use tenon_engine::RunId;
+use tenon_engine::cancellation::{CancelCause, Canceller};
 use tenon_engine::command::CancelMode;
 use tenon_fault::{Result, codes};
 use tenon_replica::command::{Cancel, MetadataChange};
@@ -113,18 +114,17 @@ impl Handle {
     }
 
     /// Deletes a run, even if its workspaces could still be used to resume it. An active run is
-    /// cancelled first and deleted once it has ended.
+    /// cancelled first, in the name of the user `by`, and deleted once it has ended.
     ///
     /// Fails with `not-found/run` if the run does not exist, or with `conflict/run-in-use` if
     /// another active run uses its workspaces.
-    pub async fn discard_run(&self, run: RunId, deadline: Instant) -> Result<()> {
+    pub async fn discard_run(&self, run: RunId, by: &str, deadline: Instant) -> Result<()> {
         let removed = self.remove_run(run, true, deadline).await;
         if !removed.as_ref().is_err_and(|fault| fault.code() == codes::CONFLICT_RUN_ACTIVE) {
             return removed;
         }
-        let message = "the run was deleted".to_owned();
-        let (time, mode) = (now(), CancelMode::Cancelled);
-        let cancel = Cancel { time, run, mode, message, now: false, forget: true };
+        let cancel = Cancel::with_finally(now(), run, Canceller::user(CancelCause::Deletion, by));
+        let cancel = Cancel { mode: CancelMode::Cancelled, forget: true, ..cancel };
         match self.perform(cancel.into(), deadline).await {
             // The run has ended meanwhile.
             Err(fault) if fault.code() == codes::CONFLICT_RUN_ENDED => {

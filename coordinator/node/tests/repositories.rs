@@ -246,7 +246,9 @@ async fn pull_requests_from_forks_need_an_approval() {
     assert!(text(&late["message"]).contains("may have changed since"), "{late:#}");
     let newer = said("new", request(&second, 7, "update", false)).await;
     assert_eq!(started(&newer).len(), 1, "{newer:#}");
-    node.wait_for_run_status(&before["check"], "cancelled").await;
+    let replaced = node.wait_for_run_status(&before["check"], "cancelled").await;
+    assert_eq!(replaced["cancellation"]["cause"], "newer-run");
+    assert_eq!(replaced["cancellation"]["replacedBy"], started(&newer)["check"]);
 
     for (id, words, by, starts) in [
         ("c1", "/deploy prod", 5, "deploy"),
@@ -266,6 +268,8 @@ async fn pull_requests_from_forks_need_an_approval() {
         runs["runs"].as_array()?.iter().all(is_over).then_some(())
     })
     .await;
+    let latest = &node.get("/v1/runs").await.json()["runs"][0];
+    assert_eq!(latest["cancellation"]["cause"], "comment", "{latest}");
     stop(&mut nodes).await;
 }
 

@@ -157,14 +157,14 @@ async fn a_discarded_run_is_deleted_when_it_has_ended() {
             break start.attempt.unwrap();
         }
     };
-    handle.discard_run(run, late()).await.unwrap();
+    handle.discard_run(run, "ann", late()).await.unwrap();
     // The run is in progress until the agent has reported that the task was stopped.
     let objects = block_in_place(|| handle.run_objects(run)).unwrap().unwrap();
     assert!(objects.deletion_requested_at.is_some());
     agent.end(&attempt, 1).await;
     wait_until("the run to go", async || handle.get_run(run).unwrap().is_none().then_some(()))
         .await;
-    assert_eq!(handle.discard_run(run, late()).await.unwrap_err().code(), "not-found/run");
+    assert_eq!(handle.discard_run(run, "ann", late()).await.unwrap_err().code(), "not-found/run");
     let over: RunId = nodes[0].submit().await.parse().unwrap();
     let start = async || match agent.hear().await.unwrap() {
         Message::Start(start) => start.attempt,
@@ -173,7 +173,7 @@ async fn a_discarded_run_is_deleted_when_it_has_ended() {
     let attempt = wait_until("a start", start).await;
     agent.succeed(&attempt).await;
     nodes[0].wait_for_run_status(&over.to_string(), "succeeded").await;
-    handle.discard_run(over, late()).await.unwrap();
+    handle.discard_run(over, "ann", late()).await.unwrap();
     assert_eq!(handle.get_run(over).unwrap(), None);
     stop(&mut nodes).await;
 }

@@ -428,6 +428,7 @@ pub(crate) fn mask_event(event: &mut Event) {
     for text in [&mut event.message, &mut event.display_name, &mut event.description] {
         text.iter_mut().for_each(mask_text);
     }
+    event.cancellation.iter_mut().flat_map(|cancelled| &mut cancelled.message).for_each(mask_text);
     let pulls = event.prepared.iter_mut().flat_map(|prepared| &mut prepared.pulls);
     pulls.for_each(|pull| mask_text(&mut pull.image));
     event.tests.iter_mut().flat_map(|tests| &mut tests.warnings).for_each(mask_text);

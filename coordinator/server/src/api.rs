@@ -227,7 +227,7 @@ impl Api {
         context: RequestContext,
     ) -> Result<Run> {
         let run = fields::run_id(&request.id)?;
-        let cancel = Cancel::from_request(Time(now()), run, request)?;
+        let cancel = Cancel::from_request(Time(now()), run, request, &context.caller.user_name())?;
         self.check_run_access(&context, run).await?;
         let cancelled = self.perform(cancel, &context).await;
         let shown = self.find_run(run).await;

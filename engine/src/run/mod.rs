@@ -3,6 +3,7 @@
 
 mod approvals;
 mod cache;
+mod cancel;
 mod child_pipelines;
 mod claims;
 mod delegation;
@@ -33,7 +34,7 @@ use tenon_tekton::trusted::VerificationResults;
 use tenon_tekton::v1::StepAction;
 
 use crate::claims::{CopyDirectories, RunClaims};
-use crate::command::{CancelMode, Submission};
+use crate::command::Submission;
 use crate::custom::CustomRunState;
 use crate::deadline_queue::DeadlineQueue;
 use crate::event::{Kind, Status};
@@ -362,48 +363,6 @@ impl Run {
         task_run.attempt.agent.as_deref().filter(|_| task_run.accepts_reports_of(id))
     }
 
-    pub(crate) fn cancel(
-        &mut self,
-        now: Time,
-        log: &mut EventBuffer,
-        mode: CancelMode,
-        message: &str,
-    ) {
-        if self.is_over() {
-            return;
-        }
-        if self.held.is_some() {
-            self.cancel_waiting_run(now, log, mode, message);
-            return;
-        }
-        if self.delegation.is_some() {
-            self.cancel_delegated(now, log, mode);
-        } else if self.pipeline.is_some() {
-            self.cancel_pipeline(now, log, mode);
-        } else {
-            self.stop(now, log, 0, StopReason::Cancelled, message);
-        }
-        self.advance(now, log);
-    }
-
-    /// Cancels a single TaskRun of the run.
-    pub(crate) fn cancel_task(
-        &mut self,
-        now: Time,
-        log: &mut EventBuffer,
-        task_run: &str,
-        message: &str,
-    ) {
-        let Some(&index) = self.by_name.get(task_run).filter(|_| !self.is_over()) else {
-            return;
-        };
-        if self.delegation.is_some() && self.pipeline.is_none() {
-            return self.cancel(now, log, CancelMode::Cancelled, message);
-        }
-        self.stop(now, log, index, StopReason::Cancelled, message);
-        self.advance(now, log);
-    }
-
     /// Applies all timeouts of the run that have expired.
     pub(crate) fn tick(&mut self, now: Time, log: &mut EventBuffer) {
         if self.is_over() || self.next_deadline().is_none_or(|deadline| deadline > now) {
@@ -642,6 +601,7 @@ impl Run {
         event.duration_ms = Some((now.0 - self.start.0).max(0));
         event.results = results.filter(|results| !results.is_empty());
         event.workspaces = self.describe_final_files();
+        event.cancellation = self.take_cancellation(outcome.status);
         log.push(&mut self.header, event);
         self.ended_at = Some(now);
         self.outcome = Some(outcome);

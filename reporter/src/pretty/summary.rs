@@ -51,6 +51,7 @@ pub fn write(
     let is_told = |row: &TaskRow| row.explains_itself() && row.message == end.message;
     let message = end.message.as_deref().filter(|_| !tasks.rows().iter().any(is_told));
     let why = describe(end.reason.as_deref().unwrap_or_default(), message.unwrap_or_default());
+    let why = add_cancellation(why, end);
     let has_cause = !why.is_empty() && end.status != Some(Status::Succeeded);
     let line = if has_cause { format!("{head}: {why}") } else { head.clone() };
     let text = match wraps {
@@ -65,6 +66,22 @@ pub fn write(
     // The errors come last, so that they stay visible however long the table is.
     for row in tasks.rows() {
         write_failure(row, style, out);
+    }
+}
+
+/// Adds who or what has cancelled the run to `why`, the description of Tekton's message. A
+/// description that says nothing more is replaced.
+fn add_cancellation(why: String, end: &Event) -> String {
+    let Some(cancellation) = &end.cancellation else { return why };
+    let text = cancellation.to_string().replace(['\r', '\n'], " ");
+    let text = remove_control_characters(&text, false);
+    if end.status != Some(Status::Cancelled) {
+        let separator = if why.is_empty() { "" } else { "; " };
+        format!("{why}{separator}also cancelled: {text}")
+    } else if why.is_empty() || why.ends_with("was cancelled") || why == cancellation.reason() {
+        text.into_owned()
+    } else {
+        format!("{why}; {text}")
     }
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use tenon_engine::Time;
+use tenon_engine::cancellation::{CancelCause, Cancellation, Canceller};
 use tenon_engine::event::{Event, Kind, MatrixCell, Status};
 use tenon_engine::report::WorkspaceUse;
 use tenon_journal::output::Stream::{Stderr, Stdout};
@@ -262,6 +263,23 @@ fn standalone_taskrun_failure_is_shown_once() {
     let out = show(&mut pretty(false, false), &events);
     assert_eq!(out.matches("nosuch").count(), 1, "{out}");
     assert!(out.ends_with("failed:\n  failed to pull image \"nosuch\"\n"), "{out}");
+}
+
+#[test]
+fn the_status_line_says_who_has_cancelled_the_run() {
+    let canceller = Canceller::user(CancelCause::Request, "ann");
+    let cancellation = Cancellation::new(canceller, "not\n\x1b[2Jtoday");
+    for (status, message, expected) in [
+        (Status::Cancelled, "PipelineRun \"p\" was cancelled", ": not today (by ann)\n"),
+        (Status::Failed, "it broke", "it broke; also cancelled: not today (by ann)\n"),
+    ] {
+        let end = at(1, Kind::RunEnd, |e| {
+            (e.status, e.message) = (Some(status), Some(message.into()));
+            e.cancellation = Some(Box::new(cancellation.clone()));
+        });
+        let out = show(&mut pretty(false, false), &[end]);
+        assert!(out.ends_with(expected), "{out}");
+    }
 }
 
 #[test]

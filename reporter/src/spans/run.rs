@@ -114,6 +114,12 @@ impl RunTrace {
         run.add_text("tenon.pipeline_run", event.pipeline_run.as_ref());
         run.add_text("tenon.display_name", event.display_name.as_ref());
         add_outcome(&mut run, event);
+        if let Some(cancellation) = &event.cancellation {
+            run.add_text("tenon.cancellation.cause", Some(cancellation.cause.as_str()));
+            run.add_text("tenon.cancellation.by", cancellation.by.as_ref());
+            run.add_text("tenon.cancellation.message", Some(cancellation.reason()));
+            run.add_text("tenon.cancellation.replaced_by", cancellation.replaced_by);
+        }
         context.add_details(&mut run);
 
         let mut parts = Vec::new();

@@ -260,7 +260,16 @@ impl World {
             }
             ClientRequest::Cancel { run, mode, now } => {
                 let message = "a client wants it".to_owned();
-                Command::from(Cancel { time, run, mode, message, now, forget: false }).into()
+                Command::from(Cancel {
+                    time,
+                    run,
+                    mode,
+                    canceller: Default::default(),
+                    message,
+                    now,
+                    forget: false,
+                })
+                .into()
             }
             ClientRequest::Release { run } => Command::from(Release { time, run }).into(),
             ClientRequest::Cordon { agent, on } => {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-use tenon_engine::command::CancelMode;
+use tenon_engine::cancellation::{CancelCause, Canceller};
 use tenon_engine::{RunId, Time};
 use tenon_fault::{Result, codes};
 use tenon_forge::{Event, EventKind, Repository};
@@ -88,18 +88,15 @@ impl RelatedRuns {
 impl RepositoryWorker {
     /// Cancels the matching active runs and returns how many were cancelled.
     ///
-    /// If `only_annotated` is set, a run must have the `cancel-in-progress` annotation.
+    /// A closed pull request only cancels runs with the `cancel-in-progress` annotation.
     pub(super) async fn cancel_runs(
         &self,
         related_runs: &RelatedRuns,
-        only_annotated: bool,
+        canceller: Canceller,
     ) -> Result<usize, StepError> {
+        let only_annotated = canceller.cause == CancelCause::PullRequestClosed;
         let found = self.find_active_runs(related_runs, only_annotated).await?;
-        let message = match only_annotated {
-            true => "the pull request was closed",
-            false => "a user commented /cancel",
-        };
-        self.cancel_all(&found, message).await?;
+        self.cancel_all(&found, canceller).await?;
         Ok(found.len())
     }
 
@@ -128,10 +125,13 @@ impl RepositoryWorker {
     }
 
     /// Cancels runs, and lets their `finally` tasks run. Runs that have already ended are ignored.
-    pub(super) async fn cancel_all(&self, runs: &[Run], message: &str) -> Result<(), StepError> {
+    pub(super) async fn cancel_all(
+        &self,
+        runs: &[Run],
+        canceller: Canceller,
+    ) -> Result<(), StepError> {
         for run in runs.iter().filter_map(|run| run.id.parse().ok()) {
-            let (mode, message) = (CancelMode::CancelledRunFinally, message.to_owned());
-            let cancel = Cancel { time: now(), run, mode, message, now: false, forget: false };
+            let cancel = Cancel::with_finally(now(), run, canceller.clone());
             match self.handle.cluster.perform(cancel.into(), change_deadline()).await {
                 Err(fault) if fault.code() != codes::CONFLICT_RUN_ENDED => return Err(fault.into()),
                 _ => {}

@@ -11,6 +11,7 @@ use tenon_checks::{
     CommitAge, Coverage, FILES_PIPELINE, Head, PullRequests, Selection, Store, Verdict,
     await_new_targets, close, correct_event, find_requests_to,
 };
+use tenon_engine::cancellation::{CancelCause, Canceller};
 use tenon_forge::{
     Admission, CommentCommand, CommitState, Delivery, Event, EventKind, Forge, PullRequest,
     PullRequestHistory, Repository, Review, Stage, TriggerResult, find_first_delivery,
@@ -120,8 +121,10 @@ impl RepositoryWorker {
         self.remove_outdated_request(repository, delivery, event).await?;
         if event.kind == EventKind::Closed {
             close(store, event).await?;
-            let ended =
-                self.cancel_runs(&RelatedRuns::for_event(repository, event, None), true).await?;
+            let canceller = Canceller::user(CancelCause::PullRequestClosed, &event.sender);
+            let ended = self
+                .cancel_runs(&RelatedRuns::for_event(repository, event, None), canceller)
+                .await?;
             outcome.add_message(event, format!("cancelled {ended} runs with cancel-in-progress"));
             return Ok(());
         }
@@ -207,7 +210,7 @@ impl RepositoryWorker {
                 .find_active_runs(&RelatedRuns::for_event(repository, event, None), false)
                 .await?;
             runs.retain(|run| is_meant(&run.commit));
-            self.cancel_all(&runs, "the merge queue has discarded this group").await?;
+            self.cancel_all(&runs, CancelCause::MergeQueue.into()).await?;
             if head.is_some_and(|head| is_meant(&head.event.commit)) {
                 close(store, event).await?;
             }
@@ -255,7 +258,8 @@ impl RepositoryWorker {
             }
             Admission::Cancel(name) => {
                 let related_runs = RelatedRuns::for_event(repository, event, name.as_deref());
-                let ended = self.cancel_runs(&related_runs, false).await?;
+                let canceller = Canceller::user(CancelCause::Comment, &event.sender);
+                let ended = self.cancel_runs(&related_runs, canceller).await?;
                 outcome.add_message(event, format!("cancelled {ended} runs"));
             }
             Admission::Hold(_) if event.is_edit && outcome.selection.is_repetition => {

@@ -1,6 +1,7 @@
 //! Cancels the runs for older commits of a pull request or branch when a new run starts.
 
 use tenon_checks::CommitAge;
+use tenon_engine::cancellation::{CancelCause, Canceller};
 use tenon_fault::Result;
 use tenon_forge::{Event, EventKind};
 use tenon_proto::control::v1::Run;
@@ -39,16 +40,18 @@ impl RepositoryWorker {
             return Ok(());
         }
         let is_requested_by_user = event.anew || delivery.again > 0;
-        let superseded = match age {
-            CommitAge::Latest => others,
-            CommitAge::ReplacedBy(latest)
-                if !is_requested_by_user && others.iter().any(|run| run.commit == *latest) =>
-            {
-                vec![started.clone()]
+        let (superseded, successor) = match age {
+            CommitAge::Latest => (&others[..], started),
+            CommitAge::ReplacedBy(latest) if !is_requested_by_user => {
+                let current = others.iter().filter(|run| run.commit == *latest);
+                let Some(successor) = current.max_by_key(|run| &run.id) else { return Ok(()) };
+                (std::slice::from_ref(started), successor)
             }
-            CommitAge::ReplacedBy(_) | CommitAge::Unknown => Vec::new(),
+            CommitAge::ReplacedBy(_) | CommitAge::Unknown => return Ok(()),
         };
-        self.cancel_all(&superseded, "replaced by a newer run").await
+        let replaced_by = successor.id.parse().ok();
+        let canceller = Canceller { replaced_by, ..CancelCause::NewerRun.into() };
+        self.cancel_all(superseded, canceller).await
     }
 
     /// Removes the runs that no push has started, such as those of schedules and manual starts.

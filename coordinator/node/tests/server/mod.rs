@@ -157,7 +157,7 @@ impl Server {
     /// Submits a run and cancels it. Returns when the run has ended.
     async fn add_cancelled_run(&self, namespace: &str, run: &Value) -> RunId {
         let run = self.submit(namespace, run).await;
-        let cancel = Cancel::from_request(now(), run, CancelRunRequest::default()).unwrap();
+        let cancel = Cancel::from_request(now(), run, CancelRunRequest::default(), "").unwrap();
         self.handle().perform(cancel.into(), deadline()).await.unwrap();
         self.wait_for_end(run).await;
         run

@@ -286,6 +286,46 @@ async fn anybody_reads_the_runs_of_a_public_repository_and_nothing_else() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn only_members_learn_who_has_cancelled_a_public_run_and_why() {
+    let shop = Shop::start().await;
+    shop.add_repository("app", true).await;
+    let run = shop.start_run("app").await;
+    let path = format!("/v1/runs/{run}");
+    shop.post('S', &format!("{path}/cancel"), json!({"message": "embargo"})).await;
+    shop.secured.server.wait_for_end(run.parse().unwrap()).await;
+    let (_, shown) = shop.get('V', &path).await;
+    let expected = json!({"cause": "request", "by": shown["origin"]["name"], "message": "embargo"});
+    assert_eq!(shown["cancellation"], expected);
+
+    let redacted = json!({"cause": "request", "message": "cancelled on request"});
+    assert_eq!(shop.get('0', &path).await.1["cancellation"], redacted);
+    assert_eq!(shop.get('0', &format!("{path}/tasks")).await.1["run"]["cancellation"], redacted);
+    assert_eq!(
+        shop.get('0', "/v1/runs?repository=app").await.1["runs"][0]["cancellation"],
+        redacted
+    );
+    shop.secured.server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_run_of_a_schedule_names_the_run_that_has_replaced_it() {
+    let shop = Shop::start().await;
+    let schedule = json!({"name": "nightly", "namespace": "shop", "cron": "0 3 1 1 *",
+        "repository": "app", "overlap": "replace"});
+    shop.post('O', "/v1/schedules", schedule).await;
+    let start = async || {
+        let run = shop.post('O', "/v1/schedules/shop/nightly/start", json!({})).await;
+        run["id"].as_str().unwrap_or_else(|| panic!("{run}")).to_owned()
+    };
+    let (first, second) = (start().await, start().await);
+    shop.secured.server.wait_for_end(first.parse().unwrap()).await;
+    let (_, run) = shop.get('V', &format!("/v1/runs/{first}")).await;
+    assert_eq!(run["cancellation"]["cause"], "schedule", "{run}");
+    assert_eq!(run["cancellation"]["replacedBy"], second);
+    shop.secured.server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_open_log_ends_when_its_repository_becomes_private() {
     let shop = Shop::start().await;
     shop.repository.commit(&[(".tekton/release.yaml", TASK_RUN)]);

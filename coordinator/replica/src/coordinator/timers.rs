@@ -288,7 +288,15 @@ mod tests {
         let cancellations = [1, 2].map(|number| {
             member.apply_command(0, &submit_oversized_finally(number));
             let (mode, message) = (CancelMode::CancelledRunFinally, String::new());
-            let cancel = Cancel { time, run: id(number), mode, message, now: false, forget: false };
+            let cancel = Cancel {
+                time,
+                run: id(number),
+                mode,
+                canceller: Default::default(),
+                message,
+                now: false,
+                forget: false,
+            };
             encode_proposal(RequestId { node: 3, number }, &cancel.into())
         });
         member.commit_all(0, cancellations.iter().map(Vec::as_slice));

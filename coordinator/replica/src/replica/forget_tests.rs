@@ -75,7 +75,18 @@ impl TestMember {
     fn cancel(&mut self, run: RunId, time: i64) -> RunId {
         let (time, message) = (Time(time), String::new());
         let mode = CancelMode::Cancelled;
-        self.apply(&Cancel { time, run, mode, message, now: true, forget: false }.into());
+        self.apply(
+            &Cancel {
+                time,
+                run,
+                mode,
+                canceller: Default::default(),
+                message,
+                now: true,
+                forget: false,
+            }
+            .into(),
+        );
         assert!(!self.replica.engine().contains(run));
         run
     }
@@ -272,7 +283,18 @@ fn the_size_of_a_run_includes_the_text_of_its_events() {
     let (run, time, message) = (id(1), Time(10), "word ".repeat(2000));
     member.apply(&submit(run, 10, None));
     let mode = CancelMode::Cancelled;
-    member.apply(&Cancel { time, run, mode, message, now: true, forget: false }.into());
+    member.apply(
+        &Cancel {
+            time,
+            run,
+            mode,
+            canceller: Default::default(),
+            message,
+            now: true,
+            forget: false,
+        }
+        .into(),
+    );
     let bytes = member.replica.index().get(run).unwrap().unwrap().bytes;
     assert!(bytes > 10_000, "{bytes}");
 }

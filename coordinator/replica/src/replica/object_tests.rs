@@ -202,7 +202,18 @@ fn unwanted_runs_are_removed_when_they_end() {
     member.apply(&submit(run, 10, None));
     let before = member.replica.changes().version();
     let (time, message, mode) = (Time(20), String::new(), CancelMode::Cancelled);
-    member.apply(&Cancel { time, run, mode, message, now: false, forget: true }.into());
+    member.apply(
+        &Cancel {
+            time,
+            run,
+            mode,
+            canceller: Default::default(),
+            message,
+            now: false,
+            forget: true,
+        }
+        .into(),
+    );
     // The run ends immediately, because no agent has started it.
     assert_eq!(member.replica.index().get(run).unwrap(), None);
     let key = Arc::new(ObjectKey::new("TaskRun", "team", "hello"));

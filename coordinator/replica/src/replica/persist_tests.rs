@@ -14,7 +14,8 @@ use crate::command::{Cancel, ChangeObject, Command, Forget, ObjectChange};
 
 fn cancel(run: RunId) -> Command {
     let (time, mode, message) = (Time(10), CancelMode::Cancelled, String::new());
-    Cancel { time, run, mode, message, now: true, forget: false }.into()
+    Cancel { time, run, mode, canceller: Default::default(), message, now: true, forget: false }
+        .into()
 }
 
 fn change_object(expected: u64, change: ObjectChange) -> Command {

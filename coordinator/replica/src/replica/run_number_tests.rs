@@ -64,7 +64,16 @@ fn numbers_continue_after_crashes_and_the_removal_of_all_runs() {
     member.start(1, origin("shop", "ci"));
     let (mode, message) = (CancelMode::Cancelled, String::new());
     member.apply(
-        &Cancel { time: Time(10), run: id(1), mode, message, now: true, forget: false }.into(),
+        &Cancel {
+            time: Time(10),
+            run: id(1),
+            mode,
+            canceller: Default::default(),
+            message,
+            now: true,
+            forget: false,
+        }
+        .into(),
     );
     member.forget(AFTER_REPETITIONS, &[id(1)], 0);
     assert_eq!(member.replica.index().get(id(1)).unwrap(), None);

@@ -216,6 +216,14 @@ impl Caller {
         (name, roles.map(|role| role.to_string()).collect())
     }
 
+    /// Returns the name of the caller's person or token. It is empty for callers without a token.
+    pub fn user_name(&self) -> String {
+        match self.identity {
+            CallerIdentity::User { .. } => self.name_and_roles().0,
+            _ => String::new(),
+        }
+    }
+
     /// Returns the name of the caller with the ID of its token.
     pub fn display_name(&self) -> String {
         match &self.identity {

@@ -289,7 +289,13 @@ async fn change_metadata(
 async fn cancel_task(call: &KubernetesCall, at: &ObjectPath, run: &Run) -> Result<()> {
     let (time, run) = (Time(now()), fields::run_id(&run.id)?);
     let message = format!("Cancelled by {}", call.context.caller.display_name());
-    let cancel = CancelTask { time, run, task_run: at.name.clone(), message };
+    let cancel = CancelTask {
+        time,
+        run,
+        task_run: at.name.clone(),
+        by: call.context.caller.user_name(),
+        message,
+    };
     Ok(call.state.api.perform(cancel, &call.context).await?)
 }
 
@@ -354,7 +360,8 @@ pub async fn delete(call: &KubernetesCall, at: &ObjectPath, object: &Value) -> R
     if is_own_object(&run, at) {
         let run = fields::run_id(&run.id)?;
         let api = &call.state.api;
-        api.before_deadline(&call.context, api.node.discard_run(run, call.context.deadline))
+        let by = call.context.caller.user_name();
+        api.before_deadline(&call.context, api.node.discard_run(run, &by, call.context.deadline))
             .await?;
     } else {
         let is_active =

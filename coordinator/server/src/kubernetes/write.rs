@@ -361,8 +361,9 @@ async fn delete_namespace_content(
         })?;
         Ok(runs)
     });
+    let by = context.caller.user_name();
     for run in runs.await? {
-        api.before_deadline(context, api.node.discard_run(run, context.deadline)).await?;
+        api.before_deadline(context, api.node.discard_run(run, &by, context.deadline)).await?;
     }
     delete_claims(call, &at.name).await?;
     let (node, namespace) = (api.node.clone(), namespace.clone());

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use prost::Message as _;
 use serde::Deserialize;
 use tenon_engine::RunId;
+use tenon_engine::cancellation::CancelCause;
 use tenon_fault::{Fault, Result, codes};
 use tenon_forge::hide_approver_addresses;
 use tenon_node::Handle;
@@ -221,6 +222,13 @@ pub fn redact_run(run: &mut Run) {
         "succeeded" | "failed" | "timeout" => hide_approver_addresses(&run.message),
         _ => String::new(),
     };
+    if let Some(cancellation) = &mut run.cancellation {
+        let cause = CancelCause::from_name(&cancellation.cause).unwrap_or_default();
+        cancellation.by = None;
+        cause.explanation().clone_into(&mut cancellation.message);
+        // Other successors can belong to a private repository.
+        cancellation.replaced_by.take_if(|_| cause != CancelCause::NewerRun);
+    }
     if let Some(origin) = &mut run.origin
         && ["person", "token", "rerun"].contains(&&*origin.kind)
     {

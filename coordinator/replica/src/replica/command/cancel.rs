@@ -1,6 +1,7 @@
 //! The command that cancels a run.
 
 use serde::{Deserialize, Serialize};
+use tenon_engine::cancellation::{CancelCause, Canceller, MAX_MESSAGE_BYTES};
 use tenon_engine::command::CancelMode;
 use tenon_engine::{RunId, Time};
 use tenon_fault::Fault;
@@ -11,9 +12,6 @@ use crate::codes;
 use crate::error::Result;
 use crate::replica::Reply;
 
-/// Maximum length in bytes of the reason that a user gives for cancelling a run.
-const MAX_MESSAGE_BYTES: usize = 4096;
-
 /// Cancels a run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cancel {
@@ -23,6 +21,10 @@ pub struct Cancel {
     pub run: RunId,
     /// The Tekton cancellation mode to use.
     pub mode: CancelMode,
+    /// Who or what cancels the run. Coordinators before generation 17 ignore it, and so do
+    /// their runs.
+    #[serde(default, skip_serializing_if = "Canceller::is_default")]
+    pub canceller: Canceller,
     /// The reason for cancelling the run, which users see.
     pub message: String,
     /// True if running steps are killed immediately instead of getting a grace period.
@@ -34,11 +36,20 @@ pub struct Cancel {
 }
 
 impl Cancel {
-    /// Creates the command from a client's request. Returns an error if the request is invalid.
+    /// Creates the command for a cancellation that Tenon decides, after which `finally` tasks run.
+    pub fn with_finally(time: Time, run: RunId, canceller: Canceller) -> Cancel {
+        let (mode, message) =
+            (CancelMode::CancelledRunFinally, canceller.cause.explanation().to_owned());
+        Cancel { time, run, mode, canceller, message, now: false, forget: false }
+    }
+
+    /// Creates the command from the request of the user `by`, whose name is empty if it is unknown.
+    /// Returns an error if the request is invalid.
     pub fn from_request(
         time: Time,
         run: RunId,
         request: CancelRunRequest,
+        by: &str,
     ) -> tenon_fault::Result<Cancel> {
         let CancelRunRequest { mode, now, message, .. } = request;
         let mode = match &*mode {
@@ -60,7 +71,8 @@ impl Cancel {
             let text = format!("the message is longer than {MAX_MESSAGE_BYTES} bytes");
             return Err(Fault::new(codes::TOO_LARGE_MESSAGE, text).field("message"));
         }
-        Ok(Cancel { time, run, mode, message, now, forget: false })
+        let canceller = Canceller::user(CancelCause::Request, by);
+        Ok(Cancel { time, run, mode, canceller, message, now, forget: false })
     }
 }
 
@@ -74,7 +86,7 @@ impl ReplicatedCommand for Cancel {
 
     fn apply(self, context: ApplyContext<'_>) -> Result<Reply> {
         let ApplyContext { replica, index, time, effects, .. } = context;
-        let Cancel { run, mode, message, now, forget, .. } = self;
+        let Cancel { run, mode, canceller, message, now, forget, .. } = self;
         if now {
             effects.hurried.push(run);
         }
@@ -84,7 +96,7 @@ impl ReplicatedCommand for Cancel {
         {
             recent.record_mut().unwanted.get_or_insert(time);
         }
-        let cancel = tenon_engine::Command::Cancel { time, run, mode, message };
+        let cancel = tenon_engine::Command::Cancel { time, run, mode, canceller, message };
         replica.apply_to_engine(index, cancel, effects)?;
         replica.reply_for_run(run, index, effects)
     }
@@ -97,7 +109,7 @@ mod tests {
     fn cancel_request(mode: &str, now: bool, message: &str) -> tenon_fault::Result<Cancel> {
         let (mode, message) = (mode.to_owned(), message.to_owned());
         let request = CancelRunRequest { mode, now, message, ..CancelRunRequest::default() };
-        Cancel::from_request(Time(1), RunId::default(), request)
+        Cancel::from_request(Time(1), RunId::default(), request, "ann")
     }
 
     #[test]

@@ -16,6 +16,9 @@ pub struct CancelTask {
     pub run: RunId,
     /// The name of the TaskRun.
     pub task_run: String,
+    /// The name of the user who cancels the TaskRun. Empty if it is unknown.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub by: String,
     /// The reason for cancelling the TaskRun, which users see.
     pub message: String,
 }
@@ -25,8 +28,8 @@ impl ReplicatedCommand for CancelTask {
 
     fn apply(self, context: ApplyContext<'_>) -> Result<Reply> {
         let ApplyContext { replica, index, time, effects, .. } = context;
-        let CancelTask { run, task_run, message, .. } = self;
-        let cancel = tenon_engine::Command::CancelTask { time, run, task_run, message };
+        let CancelTask { run, task_run, by, message, .. } = self;
+        let cancel = tenon_engine::Command::CancelTask { time, run, task_run, by, message };
         replica.apply_to_engine(index, cancel, effects)?;
         replica.reply_for_run(run, index, effects)
     }
