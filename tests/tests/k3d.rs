@@ -120,3 +120,19 @@ fn what_is_missing_is_named_with_how_to_get_it() {
     assert!(said.contains("Tekton did not become ready in time"), "{said}");
     assert!(said.contains("k3d image import -c tenon IMAGE"), "{said}");
 }
+
+#[test]
+fn a_failed_pull_names_its_image_and_down_removes_what_k3d_has_left() {
+    let failure = r#"printf '%s\n' "ERRO docker failed to pull image 'rancher/k3s:v1': no route" \
+        'ERRO Rolling Back' 'ERRO No nodes found' 'FATA Cluster creation FAILED' >&2; exit 1"#;
+    let k3d = K3D.replace(r#": > "$CALLS.made""#, failure);
+    let docker = "#!/bin/sh\necho \"docker $*\" >> \"$CALLS\"\n";
+    let (tenon, calls) = with_programs(&[("k3d", &k3d), ("kubectl", KUBECTL), ("docker", docker)]);
+    let error = tenon.tenon(&["k3d", "up"]).expect(3).stderr;
+    assert!(error.contains("rancher/k3s:v1") && error.contains("docker load"), "{error}");
+
+    tenon.tenon(&["k3d", "down"]).expect(0);
+    let called = fs::read_to_string(&calls).unwrap();
+    let removals = "docker network rm k3d-tenon\ndocker volume rm k3d-tenon-images\n";
+    assert!(called.ends_with(removals), "{called}");
+}

@@ -199,7 +199,12 @@ fn status(args: &K3dStatusArgs, cluster: &K3dCluster) -> Result<Exit, Failure> {
 fn down(cluster: &K3dCluster) -> Result<Exit, Failure> {
     let k3d = K3d::find()?;
     match cluster.find(&k3d)? {
-        None => terminal::note(&format!("there is no cluster {}", cluster.name)),
+        None => {
+            terminal::note(&format!("there is no cluster {}", cluster.name));
+            for object in programs::remove_leftovers(&cluster.name) {
+                terminal::note(&format!("removed the {object}, which k3d had left behind"));
+            }
+        }
         Some(_) => {
             k3d.run(&["cluster", "delete", &cluster.name])?;
             terminal::note(&format!("cluster {} and all its data are removed", cluster.name));

@@ -73,7 +73,8 @@ fn installation_hint(program: &str) -> &'static str {
     }
 }
 
-/// Returns the last three lines that a program has printed to stderr, without colours.
+/// Returns the last three lines that a program has printed to stderr, without colours. An earlier
+/// error about a pull precedes them, because k3d ends with its rollback, which names no image.
 fn last_lines(said: &str) -> String {
     let mut plain = String::new();
     let mut rest = said;
@@ -83,10 +84,26 @@ fn last_lines(said: &str) -> String {
     }
     plain.push_str(rest);
     let lines: Vec<&str> = plain.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
-    match lines.len() {
-        0 => "it printed no reason".to_owned(),
-        count => lines[count.saturating_sub(3)..].join("; "),
+    if lines.is_empty() {
+        return "it printed no reason".to_owned();
     }
+    let (earlier, last) = lines.split_at(lines.len().saturating_sub(3));
+    let pulls = || earlier.iter().rev().filter(|line| line.to_lowercase().contains("pull"));
+    let pull = pulls().find(|line| !line.starts_with("INFO")).or_else(|| pulls().next());
+    pull.into_iter().chain(last).copied().collect::<Vec<_>>().join("; ")
+}
+
+/// Removes the network and the volume that k3d leaves behind if it cannot create a cluster. Returns
+/// the descriptions of the removed objects.
+pub fn remove_leftovers(cluster: &str) -> Vec<String> {
+    let objects =
+        [("network", format!("k3d-{cluster}")), ("volume", format!("k3d-{cluster}-images"))];
+    // Docker refuses to remove an object that is missing or in use.
+    let remove = |(kind, name): (&str, String)| {
+        let removed = run_command(Command::new("docker").args([kind, "rm", &name]));
+        removed.ok().map(|_| format!("{kind} {name}"))
+    };
+    objects.into_iter().filter_map(remove).collect()
 }
 
 /// Returns a suggestion for the user if `k3d` or `kubectl` has failed with a common error.
