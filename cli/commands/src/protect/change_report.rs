@@ -29,6 +29,7 @@ impl SavedState {
     pub async fn finish(self, state_dir: &Path, signals: &mut Signals) {
         let is_running = self.store.is_running(self.run);
         let has_changes = is_running || reclaim_ownership(&*self.backend).await;
+        let has_changes = has_changes && !self.store.has_started_nothing(self.run);
         for (name, copy) in self.copies.iter().filter(|_| has_changes) {
             terminal::note(&format!(
                 "the steps changed a copy of workspace {name}, which is in {}; `tenon runs files {} {} --to DIR` copies its files",

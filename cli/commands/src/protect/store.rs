@@ -235,6 +235,13 @@ impl ProtectionStore {
         self.runs.summary(run).is_ok_and(|run| run.status == RunStatus::Running)
     }
 
+    /// Returns whether a run has ended without starting any task.
+    pub fn has_started_nothing(&self, run: RunId) -> bool {
+        self.runs.summary(run).is_ok_and(|run| {
+            run.status != RunStatus::Running && run.tasks.succeeded + run.tasks.failed == 0
+        })
+    }
+
     /// Returns whether `run` is the ID of a run that has been removed.
     fn is_orphan(&self, run: &str) -> bool {
         let is_reserved = |run| {

@@ -330,7 +330,10 @@ impl Session<'_> {
         if exit == Exit::Success || closed || args.quiet {
             return Ok((exit, NextCommands::default()));
         }
-        find_hints(&finished.objects).iter().for_each(|hint| terminal::note(hint));
+        let is_on_kubernetes = self.backend.name() == "cluster";
+        find_hints(&finished.objects, is_on_kubernetes)
+            .iter()
+            .for_each(|hint| terminal::note(hint));
         if args.is_reproduction {
             return Ok((exit, NextCommands::default()));
         }
