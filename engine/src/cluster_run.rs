@@ -6,7 +6,7 @@
 
 mod observation;
 
-pub use observation::{Observation, ObservedTaskRun, Verdict};
+pub use observation::{LogCursor, Observation, ObservedTaskRun, Verdict};
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,7 +29,7 @@ use crate::command::{CancelMode, RunObject, Submission};
 use crate::policy::RunPolicy;
 use crate::resolved::task_run_params;
 use crate::run::{Run, is_pipeline, resolve_pipeline, resolve_pipeline_task, resolve_task_run};
-use crate::taskrun::find_step_actions;
+use crate::taskrun::{TaskRunState, find_step_actions};
 use crate::work::{Requirements, StopReason, Work};
 use crate::{AttemptId, Engine, RunId};
 
@@ -56,7 +56,7 @@ const MAX_OBJECT_BYTES: usize = 1 << 20;
 /// The reasons why a run cannot be converted for a Kubernetes cluster.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum ConversionError {
-    /// The run is invalid. The engine would reject it on Tenon's own agents too.
+    /// The run is invalid. On Tenon's own agents, the run or one of its tasks would fail too.
     #[error("{}", .0.message)]
     Refused(Rejection),
     /// The run needs a feature that is not available on a Kubernetes cluster. Contains the message
@@ -131,6 +131,19 @@ impl Submission {
             )));
         }
         Ok(object)
+    }
+
+    /// Returns the reason why a run for a Kubernetes cluster cannot be converted. Runs before
+    /// generation 17 only fail when an agent misses the converted object.
+    pub(crate) fn find_conversion_rejection(&self) -> Option<Rejection> {
+        if !self.delegated || self.generation() < Some(17) {
+            return None;
+        }
+        match self.as_one_object() {
+            Err(ConversionError::Refused(rejection)) => Some(rejection),
+            // An impossible run is not submitted at all.
+            Ok(_) | Err(ConversionError::Impossible(_)) => None,
+        }
     }
 
     /// Leaves the choice of the namespace to the agent if the user has not chosen one. Before
@@ -486,6 +499,13 @@ impl Engine {
     /// Returns the ServiceAccounts that were submitted with a run.
     pub fn service_accounts(&self, run: RunId) -> impl Iterator<Item = &ServiceAccount> {
         self.runs.get(&run).into_iter().flat_map(|run| run.materials.service_accounts.values())
+    }
+
+    /// Returns the output that earlier agents have reported for an attempt on a Kubernetes cluster.
+    /// The keys are `step-NAME` and `sidecar-NAME`.
+    pub fn log_cursors(&self, attempt: &AttemptId) -> BTreeMap<String, LogCursor> {
+        let task_run = self.runs.get(&attempt.run).and_then(|run| run.task_run(&attempt.task_run));
+        task_run.map(TaskRunState::log_cursors).unwrap_or_default()
     }
 
     /// Returns the object on a Kubernetes cluster that an attempt follows. `None` if an agent

@@ -6,7 +6,7 @@ use tenon_engine::command::{CancelMode, Submission};
 use tenon_engine::event::Kind;
 use tenon_engine::report::{Ending, Outcome, StepEnd};
 use tenon_engine::rerun::Rerun;
-use tenon_engine::{AttemptId, Command, Report, Work};
+use tenon_engine::{AttemptId, Command, Report, Time, Work};
 
 use super::rerun::AGAIN;
 use super::sim::*;
@@ -325,4 +325,88 @@ fn a_rerun_adds_the_results_of_its_kept_tasks() {
     sim.tekton_ends_run(verdict("Succeeded"));
     assert_eq!(sim.endings(), ["task-skip a skipped", "task-end b succeeded", "run-end succeeded"]);
     assert_eq!(json!(sim.events.last().unwrap().results), json!({"kept": "1"}));
+}
+
+fn of_generation_17(spec: Value) -> Sim {
+    let mut submission = delegated(pipeline(spec));
+    submission.context.get_or_insert_default().generation = Some(17);
+    Sim::with_export(submission)
+}
+
+#[test]
+fn a_task_has_the_times_of_tekton_whichever_agents_read_it() {
+    let mut sim = of_generation_17(build_and_deploy());
+    let begin = sim.now;
+    let at = |seconds: i64| begin.plus_millis(seconds * 1000);
+    let fact = |time: Time, fact: Observation| Report::Observed { time, observation: fact.into() };
+    let output = |time: Time| {
+        let container = "s".to_owned();
+        Report::Output { time, container, sidecar: false, lines: 2, chunk: Vec::new() }
+    };
+    let build = DelegatedTask::TaskRun("pr-1a2b-build".to_owned());
+    sim.observe(Observation::TaskRun(observed("build")));
+    let mut attempt = sim.following(&build);
+    for agent in 0..6 {
+        sim.pass_seconds(100);
+        sim.report(&attempt, Report::Started { time: sim.now });
+        sim.report(&attempt, fact(at(1), Observation::Created));
+        sim.report(&attempt, Report::StepStarted { time: at(3), step: "s".to_owned() });
+        sim.report(&attempt, output(at(3 + agent)));
+        sim.end(&attempt, Outcome::Stopped);
+        attempt = sim.following(&build);
+    }
+    let cursor = sim.engine.log_cursors(&attempt)["step-s"];
+    assert_eq!((cursor.lines, cursor.first, cursor.last), (12, Some(at(3)), at(8)));
+    sim.report(&attempt, fact(at(10), Observation::Verdict(verdict("Succeeded"))));
+    let end = StepEnd { step: "s".to_owned(), ..StepEnd::default() };
+    sim.report(&attempt, Report::StepEnded { time: at(9), end });
+    sim.end(&attempt, Outcome::Ran);
+    let observer = sim.following(&DelegatedTask::Run);
+    sim.report(&observer, fact(at(11), Observation::Verdict(verdict("Succeeded"))));
+    sim.end_observer(Outcome::Ran);
+
+    let ignored = [Kind::TaskMessage, Kind::StepLog, Kind::TaskSkip];
+    let times = sim.events.iter().filter(|event| !ignored.contains(&event.kind));
+    let times: Vec<_> = times.map(|event| (event.kind, event.time, event.duration_ms)).collect();
+    let expected = [
+        (Kind::RunStart, at(0), None),
+        (Kind::TaskStart, at(1), None),
+        (Kind::StepStart, at(3), None),
+        (Kind::StepEnd, at(9), Some(6000)),
+        (Kind::TaskEnd, at(10), Some(9000)),
+        (Kind::RunEnd, at(11), Some(11_000)),
+    ];
+    assert_eq!(times, expected);
+    assert!(sim.events.iter().all(|event| event.placement.is_none_or(|placement| placement == 1)));
+    assert_eq!(sim.events.iter().filter_map(|event| event.warning()).count(), 6);
+}
+
+#[test]
+fn a_task_fails_if_four_agents_in_a_row_cannot_read_it() {
+    let mut sim = of_generation_17(build_and_deploy());
+    sim.observe(Observation::TaskRun(observed("build")));
+    for _ in 0..4 {
+        let attempt = sim.following(&DelegatedTask::TaskRun("pr-1a2b-build".to_owned()));
+        let (reason, message) = ("infra/agent-lost".to_owned(), String::new());
+        sim.end(&attempt, Outcome::Infra { reason, message });
+    }
+    assert_eq!(sim.endings(), ["task-end build infrafailed"]);
+}
+
+#[test]
+fn a_warning_before_the_first_task_run_is_stored_with_the_first_task() {
+    let mut sim = of_generation_17(build_and_deploy());
+    let observer = sim.following(&DelegatedTask::Run);
+    sim.report(&observer, Report::Warning { time: sim.now, message: "warning: quota".to_owned() });
+    let event = sim.events.last().unwrap();
+    assert_eq!((event.task.as_deref(), event.warning()), (Some("build"), Some("warning: quota")));
+}
+
+#[test]
+fn a_run_that_cannot_be_converted_fails_with_the_reason_and_needs_no_agent() {
+    let steps = json!([{"name": "s", "ref": {"name": "absent"}}]);
+    let sim = of_generation_17(json!({"tasks": [{"name": "a", "taskSpec": {"steps": steps}}]}));
+    let outcome = sim.engine.outcome(RUN).unwrap();
+    assert_eq!((outcome.reason.as_str(), outcome.rejected), ("TaskRunResolutionFailed", true));
+    assert!(outcome.message.contains("\"absent\" not found"), "{}", outcome.message);
 }

@@ -1,7 +1,7 @@
 //! Conversion between the protobuf messages of agents and the types of the engine. A message
 //! without a required field is refused.
 
-use tenon_engine::cluster_run::{DelegatedTask, Observation, ObservedTaskRun, Verdict};
+use tenon_engine::cluster_run::{DelegatedTask, LogCursor, Observation, ObservedTaskRun, Verdict};
 use tenon_engine::directory_cache::{DirectoryCacheStatus, DirectoryCacheUse, SavedDirectoryCache};
 use tenon_engine::preparation::{Preparation, Pull};
 use tenon_engine::report::{ArtifactFiles, Ending, Outcome, StepEnd, Transfer, WorkspaceUse};
@@ -145,8 +145,14 @@ fn observation_from_wire(observed: proto::Observed) -> Result<Observation, Missi
 }
 
 /// Converts the object that an attempt follows on a Kubernetes cluster to its protobuf form.
-pub(crate) fn delegated_task_to_wire(task: DelegatedTask) -> proto::DelegatedTask {
-    let empty = proto::DelegatedTask::default();
+pub(crate) fn delegated_task_to_wire(
+    task: DelegatedTask,
+    cursors: impl IntoIterator<Item = (String, LogCursor)>,
+) -> proto::DelegatedTask {
+    let cursors = cursors.into_iter().map(|(container, LogCursor { lines, first, last })| {
+        (container, proto::LogCursor { lines, first_ms: first.map(|time| time.0), last_ms: last.0 })
+    });
+    let empty = proto::DelegatedTask { log_cursors: cursors.collect(), ..Default::default() };
     match task {
         DelegatedTask::Run => proto::DelegatedTask { observes_run: true, ..empty },
         DelegatedTask::TaskRun(task_run) => proto::DelegatedTask { task_run, ..empty },

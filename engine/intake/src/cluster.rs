@@ -13,7 +13,7 @@ use crate::codes;
 const JOB_ANNOTATION: &str = r#""tenon.dev/job":"true""#;
 
 /// Marks the run for execution on a Kubernetes cluster, if required. Returns an error if the run
-/// cannot be executed there. Tekton's own restrictions are checked by the engine.
+/// cannot be executed there. The engine rejects a run that is invalid on every backend.
 pub(super) fn mark_for_cluster(
     request: &RunRequest,
     submission: &mut Submission,

@@ -3,13 +3,15 @@
 use serde::{Deserialize, Serialize};
 use tenon_tekton::v1::{Param, ParamValue};
 
+use crate::Time;
 use crate::pipeline::CANCELLED_BY_TIMEOUT;
 use crate::taskrun::{TaskRunOutcome, TaskRunOutcomeKind};
 
 /// A fact about a run that Tekton executes. After a restart, agents report known facts again.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Observation {
-    /// The run exists on the Kubernetes cluster.
+    /// The run exists on the Kubernetes cluster if the observer reports this. Otherwise, Tekton has
+    /// started the reporting attempt at the time of the report.
     Created,
     /// Tekton has created a TaskRun.
     TaskRun(ObservedTaskRun),
@@ -43,6 +45,17 @@ impl Observation {
         }
         texts
     }
+}
+
+/// The part of a container's log that agents have already reported.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogCursor {
+    /// The number of reported lines.
+    pub lines: u64,
+    /// The time of the first line, or `None` if `lines` may include repeated lines.
+    pub first: Option<Time>,
+    /// The time at which the latest report begins. All earlier lines are known.
+    pub last: Time,
 }
 
 /// A TaskRun on a Kubernetes cluster.

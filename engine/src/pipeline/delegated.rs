@@ -20,7 +20,7 @@ use crate::cluster_run::ObservedTaskRun;
 use crate::event::{Kind, MatrixCell, Status};
 use crate::event_buffer::{EventBuffer, non_empty};
 use crate::run::Run;
-use crate::taskrun::{TaskRunState, WaitReason};
+use crate::taskrun::TaskRunState;
 use crate::{RunOutcome, Time};
 
 impl PipelineState {
@@ -32,24 +32,26 @@ impl PipelineState {
 }
 
 impl Run {
-    /// Emits `task-queued` for the first task, to show why the run has not reached Kubernetes.
+    /// Emits an event for the first task, to show why Tekton has not started it.
     pub(crate) fn announce_first_task(
         &mut self,
         now: Time,
         log: &mut EventBuffer,
-        waits: &WaitReason,
+        kind: Kind,
+        reason: &str,
+        message: &str,
     ) {
         let Some(pipeline) = &mut self.pipeline else { return };
         let mut order = pipeline.order.iter().copied();
         let Some(first) = order.find(|task| !pipeline.tasks[*task].is_done()) else { return };
         let task = &pipeline.tasks[first].task;
         let count = task.matrix.as_ref().map_or(1, matrix::count).max(1);
-        let mut event = self.header.event(Kind::TaskQueued, now);
+        let mut event = self.header.event(kind, now);
         event.task = Some(task.name.clone());
         event.task_run = pipeline.task_run_name(&task.name, 0, count);
         (event.attempt, event.placement) = (Some(1), Some(1));
-        event.reason = non_empty(&waits.reason);
-        event.message = non_empty(&waits.message);
+        event.reason = non_empty(reason);
+        event.message = non_empty(message);
         pipeline.tasks[first].queued_as.clone_from(&event.task_run);
         log.push(&mut self.header, event);
     }
@@ -174,6 +176,23 @@ impl Run {
             return pipeline.dag().iter().any(|earlier| earlier.running > 0);
         }
         pipeline.graph.predecessors(task).iter().any(|earlier| pipeline.tasks[*earlier].running > 0)
+    }
+
+    /// Returns the time at which the last of the tasks that a TaskRun comes after has ended.
+    pub(crate) fn end_of_earlier_tasks(&self, task_run: usize) -> Option<Time> {
+        let (pipeline, task) =
+            self.pipeline.as_ref().zip(self.task_runs[task_run].pipeline_task)?;
+        let end_of_task = |task: usize| {
+            let ends = pipeline.tasks[task].children.iter().filter_map(|child| match child {
+                Child::TaskRun(index) => self.task_runs[*index].attempt.completion,
+                _ => None,
+            });
+            ends.max()
+        };
+        if task >= pipeline.dag_len {
+            return (0..pipeline.dag_len).filter_map(end_of_task).max();
+        }
+        pipeline.graph.predecessors(task).iter().copied().filter_map(end_of_task).max()
     }
 
     /// Stores Tekton's verdict in the PipelineRun, and emits the events of the tasks that did not

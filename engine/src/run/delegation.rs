@@ -10,15 +10,16 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use tenon_tekton::budget::LIMIT_EXCEEDED;
+use tenon_tekton::rejection::Rejection;
 use tenon_tekton::taskrun::default_timeout;
 use tenon_tekton::v1::Param;
 
 use super::Run;
 use crate::cluster_run::{Observation, ObservedTaskRun, Verdict, agent_selectors};
 use crate::command::CancelMode;
-use crate::event::Status;
+use crate::event::{Kind, Status};
 use crate::event_buffer::EventBuffer;
-use crate::report::{Outcome, WorkspaceUse};
+use crate::report::{MAX_MESSAGE_BYTES, Outcome, WorkspaceUse, truncate};
 use crate::taskrun::{
     AttemptPhase, Context, MAX_REPLACEMENTS, REPLACEMENT_BACKOFF_MS, TaskRunOutcome,
     TaskRunOutcomeKind, WaitReason,
@@ -32,6 +33,8 @@ const OBSERVER_NAME: &str = "_run";
 const OBSERVER_INDEX: usize = usize::MAX;
 /// The part of an agent's capacity that an observer uses.
 const OBSERVER_USAGE: Usage = Usage { attempts: 1, cpu_millis: 0, memory_bytes: 0 };
+/// The maximum number of warnings that are stored before Tekton has created a TaskRun.
+const MAX_EARLY_WARNINGS: usize = 32;
 
 /// The state of a run that Tekton decides.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -51,6 +54,12 @@ pub(crate) struct Delegation {
     results: Vec<Param>,
     /// Whether all TaskRuns are known. Only then is it certain that the other tasks did not run.
     pub(crate) is_complete: bool,
+    /// The run's `completionTime`. `None` before generation 17.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    completion: Option<Time>,
+    /// The number of warnings from the time before the first TaskRun.
+    #[serde(default, skip_serializing_if = "crate::taskrun::is_zero")]
+    early_warnings: usize,
 }
 
 /// The placement of the observer.
@@ -116,11 +125,23 @@ impl Run {
             end: None,
             results: Vec::new(),
             is_complete: false,
+            completion: None,
+            early_warnings: 0,
         }));
         // A single TaskRun joins the queue again when the observer has reported it.
         self.queue.clear();
         // At this point, only the tasks that a rerun keeps are skipped.
         self.push_skip_events(now, log, None);
+    }
+
+    /// Fails a run that cannot be converted for Kubernetes, unless the engine has rejected it already.
+    pub(super) fn refuse_delegation(&mut self, now: Time, log: &mut EventBuffer, why: Rejection) {
+        if self.delegation.is_none() || self.is_over() {
+            return;
+        }
+        let (kind, reason) = (TaskRunOutcomeKind::Failed, why.reason.to_owned());
+        self.give_up(now, log, TaskRunOutcome { kind, reason, message: why.message });
+        self.advance(now, log);
     }
 
     fn observer_id(&self, observer: &Observer) -> AttemptId {
@@ -231,7 +252,9 @@ impl Run {
                 let mut context = Context { now, header, log, materials };
                 task_run.defer(&mut context, waits.reason, waits.message);
             }
-            None => self.announce_first_task(now, log, &waits),
+            None => {
+                self.announce_first_task(now, log, Kind::TaskQueued, &waits.reason, &waits.message);
+            }
         }
     }
 
@@ -241,27 +264,40 @@ impl Run {
         let Some(delegation) = delegation.filter(|it| it.observer.agent.is_some()) else { return };
         delegation.observer.phase = AttemptPhase::Running;
         match report {
-            Report::Observed { observation, .. } => {
+            Report::Observed { time, observation } => {
                 delegation.observer.failures = 0;
                 delegation.is_created = true;
                 if delegation.end.is_none() {
+                    if matches!(*observation, Observation::Verdict(_))
+                        && self.header.has_rules_of_generation_17()
+                    {
+                        delegation.completion = Some(time.min(now));
+                    }
                     self.observe(now, *observation);
                 }
             }
             Report::Ended { outcome, workspaces, .. } => {
                 self.observer_ended(now, log, outcome, &workspaces);
             }
-            Report::Warning { message, .. } => {
-                // Warnings belong to tasks. This one is about the files that the tasks have changed.
-                let Run { header, materials, task_runs, .. } = self;
-                if let Some(last) = task_runs.last_mut() {
-                    last.record_warning(&mut Context { now, header, log, materials }, now, message);
-                }
-                return;
-            }
+            Report::Warning { message, .. } => return self.observer_warning(now, log, message),
             _ => return,
         }
         self.advance(now, log);
+    }
+
+    /// Stores a warning about the whole run. Warnings belong to tasks, so it goes to the latest
+    /// TaskRun, or to the first task if there is none yet.
+    fn observer_warning(&mut self, now: Time, log: &mut EventBuffer, mut message: String) {
+        let Run { header, materials, task_runs, delegation, .. } = self;
+        if let Some(last) = task_runs.last_mut() {
+            return last.record_warning(&mut Context { now, header, log, materials }, now, message);
+        }
+        let Some(delegation) = delegation else { return };
+        if header.has_rules_of_generation_17() && delegation.early_warnings < MAX_EARLY_WARNINGS {
+            delegation.early_warnings += 1;
+            truncate(&mut message, MAX_MESSAGE_BYTES);
+            self.announce_first_task(now, log, Kind::TaskMessage, codes::AGENT_WARNING, &message);
+        }
     }
 
     fn observe(&mut self, now: Time, observation: Observation) {
@@ -431,6 +467,10 @@ impl Run {
                 continue;
             }
             self.active.insert(index);
+            if self.header.has_rules_of_generation_17() {
+                let earliest = self.end_of_earlier_tasks(index).unwrap_or(self.start);
+                self.task_runs[index].begin_reading(earliest);
+            }
             self.task_runs[index].begin_waiting(now);
             self.wait_for_agent(now, log, index);
         }
@@ -452,17 +492,19 @@ impl Run {
             let (reason, message) = (LIMIT_EXCEEDED.to_owned(), exceeded.to_string());
             end = TaskRunOutcome { kind: TaskRunOutcomeKind::Failed, reason, message };
         }
-        let is_complete = delegation.is_complete;
+        let (is_complete, completion) = (delegation.is_complete, delegation.completion);
         let rejected = delegation.task_runs.is_empty() && end.kind == TaskRunOutcomeKind::Failed;
         let results = std::mem::take(&mut delegation.results);
         // A single TaskRun has not ended yet if it was deleted before the observer saw it.
         self.end_attempts(now, log, &end);
+        let task_ends = self.task_runs.iter().filter_map(|task_run| task_run.attempt.completion);
+        let time = completion.map_or(now, |time| task_ends.fold(time.max(self.start), Time::max));
         let status = end.kind.event_status();
         let TaskRunOutcome { reason, message, .. } = end;
         let timed_out = status == Status::Timeout;
         let outcome = RunOutcome { status, reason, message, rejected, timed_out };
-        let results = self.end_delegated_pipeline(now, log, &outcome, is_complete, results);
+        let results = self.end_delegated_pipeline(time, log, &outcome, is_complete, results);
         let results = results.into_iter().map(|result| (result.name, result.value));
-        self.end(now, log, outcome, Some(results.collect()));
+        self.end(time, log, outcome, Some(results.collect()));
     }
 }

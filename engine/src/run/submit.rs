@@ -94,6 +94,7 @@ impl Run {
             description.pipeline_name.get_or_insert_with(name);
         }
         let policy = RunPolicy::of(&submission);
+        let unconvertible = submission.find_conversion_rejection();
         let Submission {
             run_id: _,
             run,
@@ -141,7 +142,7 @@ impl Run {
             origin,
             budget,
         };
-        match run {
+        let mut run = match run {
             RunObject::PipelineRun(object) => {
                 let known = (&tasks, &pipelines);
                 submit_pipeline_run(now, log, header, *object, known, materials, refusal)
@@ -149,7 +150,11 @@ impl Run {
             RunObject::TaskRun(object) => {
                 submit_task_run(now, log, header, *object, &tasks, materials, refusal)
             }
+        };
+        if let Some(rejection) = unconvertible {
+            run.refuse_delegation(now, log, rejection);
         }
+        run
     }
 
     pub(super) fn new(

@@ -1,13 +1,17 @@
 //! Attempts that follow a TaskRun on a Kubernetes cluster. Tekton decides their outcomes, timeouts
 //! and retries.
 
+mod reading;
+
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use tenon_tekton::pod::Pod;
 use tenon_tekton::v1::{ParamValue, Sidecar, Step, TaskRunResult};
 
-use super::{AttemptChange, AttemptPhase, Context, TaskRunOutcome, TaskRunState};
+use super::{
+    AttemptChange, AttemptPhase, Context, TaskRunOutcome, TaskRunOutcomeKind, TaskRunState,
+};
 use crate::cluster_run::{ObservedTaskRun, Verdict, agent_selectors};
 use crate::report::Outcome;
 use crate::work::Requirements;
@@ -21,13 +25,16 @@ pub(crate) struct FollowedTaskRun {
     sidecars: Vec<String>,
     /// Tekton's verdict about the current attempt. It arrives before the end of the last step.
     pub(super) verdict: Option<Verdict>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    reading: Option<reading::Reading>,
 }
 
 impl TaskRunState {
     /// Makes this TaskRun follow one that Tekton has created.
     pub(crate) fn follow(&mut self, observed: ObservedTaskRun) {
         let ObservedTaskRun { name, steps, sidecars, .. } = observed;
-        self.followed = Some(Box::new(FollowedTaskRun { name, steps, sidecars, verdict: None }));
+        let followed = FollowedTaskRun { name, steps, sidecars, verdict: None, reading: None };
+        self.followed = Some(Box::new(followed));
         self.timeout = None;
     }
 
@@ -84,23 +91,34 @@ impl TaskRunState {
         outcome: Outcome,
     ) -> AttemptChange {
         let has_verdict = self.tekton_verdict().is_some();
-        let can_move = self.attempt.placement <= super::MAX_REPLACEMENTS;
+        let is_continued = self.has_tekton_times();
+        let can_move = is_continued || self.attempt.placement <= super::MAX_REPLACEMENTS;
+        let is_read = self.attempt.steps.iter().all(|step| step.end.is_some());
+        let stopped = || {
+            let message = "the agent stopped following the TaskRun on the Kubernetes cluster";
+            (codes::INFRA_STOPPED.to_owned(), message.to_owned())
+        };
         let (reason, message) = match (outcome, self.attempt.stopping) {
             // Another agent can still read the rest of the output.
             (Outcome::Infra { reason, message }, _) if can_move || !has_verdict => {
                 (reason, message)
             }
+            (Outcome::Stopped, None) if is_continued && !is_read => stopped(),
             _ if has_verdict => return self.conclude_with_verdict(ctx, time, None),
             (Outcome::Stopped, Some(reason)) => {
                 return self.conclude(ctx, time, self.stopped_verdict(reason));
             }
             (Outcome::Refused { message, .. }, _) => (codes::INFRA_STOPPED.to_owned(), message),
-            _ => {
-                let message = "the agent stopped following the TaskRun on the Kubernetes cluster";
-                (codes::INFRA_STOPPED.to_owned(), message.to_owned())
-            }
+            _ => stopped(),
         };
-        self.handle_infrastructure_failure(ctx, time, &reason, &message)
+        if !is_continued {
+            return self.handle_infrastructure_failure(ctx, time, &reason, &message);
+        }
+        if self.hand_over_reading(ctx, &message) {
+            return AttemptChange::None;
+        }
+        let lost = TaskRunOutcome { kind: TaskRunOutcomeKind::Infra, reason, message };
+        self.conclude_with_verdict(ctx, time, Some(&lost).filter(|_| !has_verdict))
     }
 
     /// Ends the attempt with Tekton's verdict. If `last` is given, no retry is followed, and `last` is
@@ -124,6 +142,7 @@ impl TaskRunState {
             value: result.value.clone(),
         });
         self.attempt.results = results.collect();
+        let time = self.finish_reading().unwrap_or(time);
         let change = self.conclude(ctx, time, outcome);
         self.followed.iter_mut().for_each(|followed| followed.verdict = None);
         change

@@ -85,7 +85,7 @@ impl TaskRunState {
         event.agent_labels = non_empty_map(&details.agent_labels);
         if event.kind != Kind::TaskQueued {
             let waited = details.placed.unwrap_or(now).0 - details.waiting_since.0;
-            event.queued_ms = Some(waited.max(0));
+            event.queued_ms = Some(if self.has_tekton_times() { 0 } else { waited.max(0) });
         }
         if event.kind == Kind::TaskStart {
             event.claim_wait_ms = details.claim_wait_ms;

@@ -27,6 +27,7 @@ impl TaskRunState {
 
     /// Applies a report from the agent that currently runs the attempt.
     pub(crate) fn report(&mut self, ctx: &mut Context<'_>, report: Report) -> AttemptChange {
+        let Some(report) = self.align_with_tekton(ctx, report) else { return AttemptChange::None };
         let has_started = !matches!(report, Report::Ended { .. } | Report::Warning { .. });
         if self.attempt.phase == AttemptPhase::Placed && has_started {
             self.started(ctx, report.time());

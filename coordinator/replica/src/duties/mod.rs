@@ -481,7 +481,8 @@ impl LeaderDuties {
             remembering: engine
                 .cached_images(attempt)
                 .map(|images| Remembering { images: images.into_iter().collect() }),
-            delegated: delegated.map(wire::delegated_task_to_wire),
+            delegated: delegated
+                .map(|task| wire::delegated_task_to_wire(task, engine.log_cursors(attempt))),
         })
     }
 }

@@ -76,7 +76,7 @@ impl Submit {
             Some(Err(ConversionError::Impossible(why))) => {
                 return Err(RequestError::Conversion(why));
             }
-            // The run will be rejected, so no object is needed.
+            // The engine rejects the run when it starts, unless its references are resolved first.
             Some(Err(ConversionError::Refused(_))) | None => None,
         };
         // Only a cluster of generation 15 gives its runs warm caches.
