@@ -29,6 +29,7 @@ pub(super) enum Resource {
     ConfigMaps,
     Claims,
     ServiceAccounts,
+    Events,
 }
 
 impl Resource {
@@ -42,6 +43,7 @@ impl Resource {
             Resource::ConfigMaps => ("/api/v1", "configmaps"),
             Resource::Claims => ("/api/v1", "persistentvolumeclaims"),
             Resource::ServiceAccounts => ("/api/v1", "serviceaccounts"),
+            Resource::Events => ("/api/v1", "events"),
         };
         format!("{group}/namespaces/{}/{plural}", encode(namespace))
     }
@@ -82,6 +84,11 @@ pub(super) struct Api {
 impl Api {
     pub fn new(proxy: KubectlProxy, health: Health) -> Api {
         Api { proxy, health }
+    }
+
+    /// Returns why the latest request has not reached the API server. Empty if it has.
+    pub fn trouble(&self) -> String {
+        self.health.trouble()
     }
 
     /// Sends a request to the API server without retries, and returns the response as soon as its

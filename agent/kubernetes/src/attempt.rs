@@ -22,6 +22,7 @@ use tenon_proto::agent::v1::{
 };
 use tenon_task::backend::Sink;
 use tenon_task::cancel::Cancel;
+use tenon_task::clock::now_ms;
 use tenon_task::failure::Failure;
 use tenon_task::pod::{Materials, PodDir, check_container_names};
 use tenon_task::record::{
@@ -33,15 +34,17 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::api::{Api, Resource};
+use super::known_output::KnownOutput;
 use super::log::{ContainerLog, LogCompleteness};
+use super::masked_values::{MaskedValues, Values};
 use super::observer::report_facts;
-use super::pod_problems::AttemptPod;
 use super::record_writer::RecordWriter;
 use super::run::RunView;
 use super::state::{
-    AttemptEnd, AttemptSelector, AttemptState, ContainerResult, ContainerState, find_state,
-    merge_states,
+    AttemptEnd, AttemptSelector, AttemptState, ContainerResult, ContainerState, container_name,
+    find_state, merge_states,
 };
+use super::waits::{Awaited, WaitWatcher};
 use crate::codes;
 
 /// The capacity of the channel that carries events from the output reader thread to the reporting
@@ -63,6 +66,9 @@ pub(super) struct FollowPlan {
     /// The values of the cluster's Secrets. The coordinators cannot mask them in results.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     cluster_secrets: Vec<Vec<u8>>,
+    /// The output that earlier agents have reported, by the index of the container.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    known_output: BTreeMap<usize, KnownOutput>,
 }
 
 impl FollowPlan {
@@ -86,7 +92,11 @@ impl FollowPlan {
         let has_secrets = !secrets.is_empty() || !cluster_secrets.is_empty();
         let records = wanted.containers().map(|name| dir.make_record(&name, has_secrets));
         let records = records.collect::<Result<_, _>>()?;
-        Ok(FollowPlan { wanted, records, secrets, cluster_secrets })
+        let known_output = wanted.containers().enumerate().filter_map(|(index, name)| {
+            Some((index, task.delegated.as_ref()?.log_cursors.get(&name)?.into()))
+        });
+        let known_output = known_output.collect();
+        Ok(FollowPlan { wanted, records, secrets, cluster_secrets, known_output })
     }
 }
 
@@ -115,8 +125,7 @@ impl AttemptSelector {
         })
     }
 
-    /// Returns the names that the containers have in Kubernetes: first the steps, then the
-    /// sidecars.
+    /// Returns the unshortened names of the containers: first the steps, then the sidecars.
     fn containers(&self) -> impl Iterator<Item = String> {
         let steps = self.steps.iter().map(|name| format!("step-{name}"));
         steps.chain(self.sidecars.iter().map(|name| format!("sidecar-{name}")))
@@ -131,14 +140,13 @@ impl AttemptSelector {
     }
 }
 
-/// Waits until Tekton has created the Pod of an attempt, and returns its name. Returns `None` if the
-/// attempt has ended without one.
+/// Waits until Tekton has created the Pod of an attempt, or the attempt has ended without one.
 pub(super) async fn wait_for_pod(
     api: &Api,
     mut view: RunView,
     wanted: &AttemptSelector,
     cancel: &Cancel,
-) -> Result<Option<String>, Failure> {
+) -> Result<(), Failure> {
     let mut stopped = std::pin::pin!(async {
         cancel.stop.cancelled().await;
         tokio::time::sleep(CANCEL_DELAY).await;
@@ -146,7 +154,7 @@ pub(super) async fn wait_for_pod(
     let task_run = loop {
         let state = find_state(wanted, &view.place, &view.runs.borrow(), &view.task_runs.borrow());
         if state.pod.is_some() || state.end.is_some() {
-            return Ok(state.pod);
+            return Ok(());
         }
         tokio::select! {
             biased;
@@ -165,7 +173,7 @@ pub(super) async fn wait_for_pod(
 }
 
 /// Cancels the TaskRun at `path`. An error is ignored, because the TaskRun may have ended already.
-async fn request_cancellation(api: &Api, path: &str) {
+pub(super) async fn request_cancellation(api: &Api, path: &str) {
     let change = json!({ "spec": { "status": "TaskRunCancelled" } });
     if let Err(error) = api.patch(path, &change).await {
         tracing::debug!(%path, %error, "cannot cancel the TaskRun");
@@ -187,7 +195,10 @@ pub(super) struct FollowedAttempt<'a> {
     logs: FuturesUnordered<BoxFuture<'a, (usize, std::io::Result<LogCompleteness>)>>,
     follower: RecordFollower,
     masker: record::AttemptMasker,
-    cluster_secrets: &'a [Vec<u8>],
+    /// The values that all attempts of the run mask, and the notifications about new ones.
+    masked: &'a MaskedValues,
+    masked_changes: watch::Receiver<Values>,
+    known_output: BTreeMap<usize, KnownOutput>,
     followed: mpsc::Receiver<RecordEvent>,
     /// For each container, whether the agent has reported its start.
     start_reported: Vec<bool>,
@@ -216,6 +227,7 @@ impl<'a> FollowedAttempt<'a> {
         api: Arc<Api>,
         run: RunView,
         plan: &'a FollowPlan,
+        masked: &'a MaskedValues,
         marks: &BTreeMap<u32, Mark>,
         sink: &'a dyn Sink,
         cancel: &'a Cancel,
@@ -238,7 +250,12 @@ impl<'a> FollowedAttempt<'a> {
             });
         }
         let masker = record::AttemptMasker::new(&plan.secrets);
-        masker.add(plan.cluster_secrets.iter().cloned());
+        masked.add(plan.cluster_secrets.iter().cloned());
+        let masked_changes = masked.subscribe();
+        masker.add(masked.current());
+        // A container only gets a mark when its known output has been passed.
+        let mut known_output = plan.known_output.clone();
+        known_output.retain(|index, _| !marks.contains_key(&mark::of(marks, *index).container));
         sink.mask_notes(&masker);
         let (out, followed) = mpsc::channel(EVENT_QUEUE_CAPACITY);
         let follower = record::follow(&records, masker.clone(), out)?;
@@ -252,7 +269,9 @@ impl<'a> FollowedAttempt<'a> {
             logs: FuturesUnordered::new(),
             follower,
             masker,
-            cluster_secrets: &plan.cluster_secrets,
+            masked,
+            masked_changes,
+            known_output,
             followed,
             start_reported,
             end_reported: records.iter().map(|record| record.from.end_reported).collect(),
@@ -264,17 +283,27 @@ impl<'a> FollowedAttempt<'a> {
     }
 
     /// Reports the progress of the attempt until it has ended, and returns its outcome.
-    pub async fn run(mut self) -> Result<Outcome, Failure> {
+    pub async fn run(mut self, waits: &WaitWatcher<'_>) -> Result<Outcome, Failure> {
         self.update_state()?;
+        // An attempt without an observer reports no facts.
+        let mut has_reported_start = self.wanted.task_run.is_none();
         let mut has_reported_verdict = false;
         let end = loop {
+            if !has_reported_start && let Some(start_ms) = self.state.start_ms {
+                report_facts(self.sink, start_ms, vec![Fact::Created(true)], &[]).await;
+                has_reported_start = true;
+            }
             // The verdict comes first, because it says why the remaining steps were interrupted.
             if !has_reported_verdict && let Some(mut verdict) = self.state.verdict.clone() {
                 if !verdict.succeeded {
-                    let pod = AttemptPod { api: &self.api, view: &self.run, wanted: self.wanted };
-                    pod.add_problem(&mut verdict.message).await;
+                    let awaited = Awaited::attempt(&self.run, self.wanted);
+                    waits.add_problem(awaited, &mut verdict.message).await;
                 }
-                report_facts(self.sink, vec![Fact::Verdict(verdict)], self.cluster_secrets).await;
+                let time_ms = Some(self.state.time_ms).filter(|time_ms| *time_ms > 0);
+                let time_ms = time_ms.unwrap_or_else(now_ms);
+                self.masked.add(self.masker.late_values());
+                let facts = vec![Fact::Verdict(verdict)];
+                report_facts(self.sink, time_ms, facts, &self.masked.current()).await;
                 has_reported_verdict = true;
             }
             if let Some(end) = self.state.end.clone()
@@ -301,6 +330,7 @@ impl<'a> FollowedAttempt<'a> {
                     true => return Err(Failure::Stopped),
                     false => self.cancel_task_run(),
                 },
+                Ok(()) = self.masked_changes.changed() => self.masker.add(self.masked.current()),
                 followed = self.followed.recv(), if has_more => match followed {
                     Some(followed) => self.report_event(followed).await?,
                     None => return Err(std::io::Error::other("cannot read a record file").into()),
@@ -317,6 +347,7 @@ impl<'a> FollowedAttempt<'a> {
         };
         let mut outcome = outcome(end, self.cancel).await;
         if let Outcome::Refused(refused) = &mut outcome {
+            waits.add_problem(Awaited::attempt(&self.run, self.wanted), &mut refused.message).await;
             refused.message = self.masker.current().mask(&refused.message);
         }
         Ok(outcome)
@@ -379,11 +410,13 @@ impl<'a> FollowedAttempt<'a> {
 
     fn read_log(&mut self, index: usize, started_ms: i64, pod: &str) {
         let Some(record) = self.record_writers[index].take() else { return };
+        let kind = if self.wanted.is_sidecar(index) { "sidecar" } else { "step" };
         let log = ContainerLog {
             api: Arc::clone(&self.api),
             namespace: self.run.place.namespace.clone(),
             pod: pod.to_owned(),
-            container: self.wanted.containers().nth(index).unwrap_or_default(),
+            container: container_name(kind, self.wanted.name(index)),
+            first_line_ms: self.known_output.get(&index).and_then(|known| known.first_ms),
             record,
             result: self.results[index].subscribe(),
         };
@@ -407,12 +440,18 @@ impl<'a> FollowedAttempt<'a> {
                     true => What::SidecarStarted(SidecarStarted { sidecar: name }),
                     false => What::StepStarted(StepStarted { step: name }),
                 };
-                (time_ms, what, marked)
+                (time_ms, what, Some(marked).filter(|_| !self.known_output.contains_key(&index)))
             }
             RecordEvent::Output { index, time_ms, lines, chunk, marked } => {
+                let output = (time_ms, lines, chunk);
+                let output = match self.known_output.get_mut(&index) {
+                    Some(known) => known.remove_from(output),
+                    None => Some(output),
+                };
+                let Some((time_ms, lines, chunk)) = output else { return Ok(()) };
                 let what =
                     record::output(wanted.name(index), wanted.is_sidecar(index), lines, chunk);
-                (time_ms, what, marked)
+                (time_ms, what, Some(marked))
             }
             RecordEvent::Ended { index, time_ms, ended, marked } => {
                 self.end_reported[index] = true;
@@ -433,7 +472,9 @@ impl<'a> FollowedAttempt<'a> {
                     }
                     false => record::step_ended(wanted.name(index), ended, details),
                 };
-                (time_ms, what, marked)
+                // Later tasks also mask the values that this container has asked to mask.
+                self.masked.add(self.masker.late_values());
+                (time_ms, what, Some(marked))
             }
             RecordEvent::Stalled { .. } => return Err(Failure::disk_full()),
             RecordEvent::Died { index, .. } => {
@@ -444,7 +485,7 @@ impl<'a> FollowedAttempt<'a> {
         if let What::StepEnded(step) = &mut what {
             self.masker.mask_results(step);
         }
-        self.sink.report(time_ms, what, Some(marked)).await;
+        self.sink.report(time_ms, what, marked).await;
         if is_turn { self.update_state() } else { Ok(()) }
     }
 

@@ -28,6 +28,8 @@ pub(super) enum ApiErrorKind {
     Gone,
     /// The run was removed from the cluster by someone else.
     Removed,
+    /// The run has ended with this reason of Tekton before it was created in the cluster.
+    NeverCreated(&'static str),
     /// The cluster rejects the request for another reason. A retry cannot help.
     Refused,
 }
@@ -88,9 +90,10 @@ impl ApiError {
             ApiErrorKind::Forbidden => codes::CLUSTER_FORBIDDEN,
             ApiErrorKind::NotFound => codes::CLUSTER_NOT_FOUND,
             ApiErrorKind::Removed => codes::INFRA_RUN_REMOVED,
-            ApiErrorKind::Conflict | ApiErrorKind::Gone | ApiErrorKind::Refused => {
-                codes::CLUSTER_REFUSED
-            }
+            ApiErrorKind::Conflict
+            | ApiErrorKind::Gone
+            | ApiErrorKind::NeverCreated(_)
+            | ApiErrorKind::Refused => codes::CLUSTER_REFUSED,
         }
     }
 }

@@ -127,9 +127,14 @@ fn container_names(containers: &Value) -> Vec<String> {
     items(containers).iter().enumerate().map(name).collect()
 }
 
+/// Returns the `Succeeded` condition in the status of a PipelineRun or TaskRun.
+pub(super) fn condition(status: &Value) -> Option<&Value> {
+    items(&status["conditions"]).iter().find(|one| one["type"] == "Succeeded")
+}
+
 /// Returns the verdict in the status of a PipelineRun or TaskRun, or `None` if it has not ended.
 pub(super) fn verdict(status: &Value) -> Option<Verdict> {
-    let condition = items(&status["conditions"]).iter().find(|one| one["type"] == "Succeeded")?;
+    let condition = condition(status)?;
     let succeeded = match text(&condition["status"]) {
         "True" => true,
         "False" => false,
@@ -184,11 +189,11 @@ fn list_json(list: &Value) -> String {
     if list.is_array() { list.to_string() } else { String::new() }
 }
 
-fn items(list: &Value) -> &[Value] {
+pub(super) fn items(list: &Value) -> &[Value] {
     list.as_array().map_or(&[], Vec::as_slice)
 }
 
-fn text(value: &Value) -> &str {
+pub(super) fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 

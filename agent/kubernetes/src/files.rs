@@ -26,6 +26,7 @@ use super::error::{ApiError, ApiErrorKind};
 use super::mirror::mirror;
 use super::restricted;
 use super::run::{RunLocation, is_over, labels_of};
+use super::waits::{Awaited, WaitWatcher};
 
 /// The number of bytes of an archive that are stored in one Secret. Kubernetes limits Secrets to 1
 /// MiB.
@@ -77,6 +78,13 @@ const PRINT_SCRIPT: &str = r#"tail -c +FROM "$(workspaces.files.path)/.packed" |
 /// break.
 const LIST_COMMAND: &str = r#"find [0-9]* ! -type d ! -path '*
 *' -exec stat -c '%Z %s %f %n' {} +"#;
+
+/// The settings of the TaskRuns that copy files.
+#[derive(Clone, Copy)]
+pub(super) struct Helper<'a> {
+    pub image: &'a str,
+    pub waits: &'a WaitWatcher<'a>,
+}
 
 fn script(text: &str) -> String {
     text.replace("LIST", LIST_COMMAND)
@@ -167,7 +175,7 @@ pub(super) async fn copy_in(
     place: &RunLocation,
     run: &Value,
     note: &Value,
-    image: &str,
+    helper: Helper<'_>,
 ) -> Result<(), ApiError> {
     let directories = place.directories.clone();
     let packed = spawn_blocking(move || pack(&directories)).await;
@@ -193,7 +201,7 @@ pub(super) async fn copy_in(
     }
     let parts_of_it = json!({ "name": "parts", "projected": { "sources": sources } });
     let unpacked =
-        run_scripts(api, place, run, "in", image, &[script(UNPACK_SCRIPT)], Some(parts_of_it))
+        run_scripts(api, place, run, "in", helper, &[script(UNPACK_SCRIPT)], Some(parts_of_it))
             .await;
     unpacked.map_err(|error| ApiError {
         message: format!("cannot copy the files of the run to the cluster: {error}"),
@@ -260,7 +268,7 @@ fn apply_archive(logs: Vec<Vec<u8>>, directories: &[PathBuf]) -> io::Result<Appl
 pub(super) async fn copy_back(
     api: &Arc<Api>,
     place: &RunLocation,
-    image: &str,
+    helper: Helper<'_>,
 ) -> Result<Option<String>, ApiError> {
     let fetch = async {
         let run = api.get(&place.resource().object_path(&place.namespace, &place.name)).await?;
@@ -269,7 +277,7 @@ pub(super) async fn copy_back(
         let mut omitted = String::new();
         for what in ["out", "rest"] {
             let logs =
-                run_scripts(api, place, &run, what, image, &pack_scripts(&omitted), None).await?;
+                run_scripts(api, place, &run, what, helper, &pack_scripts(&omitted), None).await?;
             let directories = place.directories.clone();
             let applied = spawn_blocking(move || apply_archive(logs, &directories)).await;
             let applied = applied.map_err(io::Error::other).flatten();
@@ -289,8 +297,15 @@ pub(super) async fn copy_back(
         Err(ApiError::new(ApiErrorKind::Refused, message))
     };
     let fetched = tokio::time::timeout(COPY_BACK_TIMEOUT, fetch).await;
-    let late = || ApiError::new(ApiErrorKind::Unavailable, "the cluster did not finish in time");
-    fetched.unwrap_or_else(|_| Err(late())).map_err(|error| ApiError {
+    let fetched = match fetched {
+        Ok(fetched) => fetched,
+        Err(_) => {
+            let mut message = "the cluster did not finish in time".to_owned();
+            helper.waits.add_problem(None, &mut message).await;
+            Err(ApiError::new(ApiErrorKind::Unavailable, message))
+        }
+    };
+    fetched.map_err(|error| ApiError {
         message: format!("cannot copy the changed files of the run back: {error}"),
         ..error
     })
@@ -303,11 +318,16 @@ async fn run_scripts(
     place: &RunLocation,
     run: &Value,
     what: &str,
-    image: &str,
+    helper: Helper<'_>,
     scripts: &[String],
     parts: Option<Value>,
 ) -> Result<Vec<Vec<u8>>, ApiError> {
     let name = place.own_object_name(what);
+    let prefix = if parts.is_some() {
+        "the upload of the files waits: "
+    } else {
+        "the download of the changed files waits: "
+    };
     let files = json!({
         "name": "files",
         "persistentVolumeClaim": { "claimName": place.volume_claim() },
@@ -317,7 +337,7 @@ async fn run_scripts(
     let steps = scripts.iter().enumerate().map(|(number, script)| {
         json!({
             "name": format!("files-{number}"),
-            "image": image,
+            "image": helper.image,
             // By default, Kubernetes pulls an image without a tag each time.
             "imagePullPolicy": "IfNotPresent",
             "script": script,
@@ -348,7 +368,7 @@ async fn run_scripts(
     if is_unprivileged {
         restricted::remove_privileges(&mut task_run, run);
     }
-    let mut done = run_to_end(api, place, &task_run).await?;
+    let mut done = run_to_end(api, place, &task_run, helper.waits, prefix).await?;
     if !is_unprivileged && is_refused_by_pod_security(&done) {
         api.delete(&path, &json!({})).await?;
         let mut delays = API_BACKOFF.delays();
@@ -356,7 +376,7 @@ async fn run_scripts(
             tokio::time::sleep(delays.next_delay()).await;
         }
         restricted::remove_privileges(&mut task_run, run);
-        done = run_to_end(api, place, &task_run).await?;
+        done = run_to_end(api, place, &task_run, helper.waits, prefix).await?;
     }
     let pod = done["status"]["podName"].as_str().unwrap_or_default();
     let log = |number: usize| {
@@ -370,7 +390,10 @@ async fn run_scripts(
         let said = log(0).await.unwrap_or_default();
         let said = String::from_utf8_lossy(&said);
         let said = said.lines().last().or(condition["message"].as_str()).unwrap_or_default();
-        return Err(ApiError::new(ApiErrorKind::Refused, said));
+        let mut message = said.to_owned();
+        let awaited = Awaited::task_run(&place.namespace, Arc::clone(&done));
+        helper.waits.add_problem(Some(awaited), &mut message).await;
+        return Err(ApiError::new(ApiErrorKind::Refused, message));
     }
     let mut logs = Vec::new();
     for number in 0..scripts.len() {
@@ -386,6 +409,8 @@ async fn run_to_end(
     api: &Arc<Api>,
     place: &RunLocation,
     task_run: &Value,
+    waits: &WaitWatcher<'_>,
+    prefix: &str,
 ) -> Result<Arc<Value>, ApiError> {
     let name = task_run["metadata"]["name"].as_str().unwrap_or_default();
     let all = Resource::TaskRuns.collection_path(&place.namespace);
@@ -397,24 +422,32 @@ async fn run_to_end(
     let mut looking = JoinSet::new();
     let selector = format!("fieldSelector=metadata.name%3D{}", encode(name));
     looking.spawn(mirror(Arc::clone(api), all, selector, sender));
-    loop {
-        let known = copy.borrow_and_update().as_ref().map(|all| all.get(name).cloned());
-        match known {
-            Some(Some(task_run)) if is_over(&task_run) => return Ok(task_run),
-            Some(None) => {
-                let message = format!("TaskRun {name} was deleted");
-                return Err(ApiError::new(ApiErrorKind::Refused, message));
+    let watched = copy.clone();
+    let awaited = || {
+        let object = Arc::clone(watched.borrow().as_ref()?.get(name)?);
+        Some(Awaited::task_run(&place.namespace, object))
+    };
+    let ended = async {
+        loop {
+            let known = copy.borrow_and_update().as_ref().map(|all| all.get(name).cloned());
+            match known {
+                Some(Some(task_run)) if is_over(&task_run) => return Ok(task_run),
+                Some(None) => {
+                    let message = format!("TaskRun {name} was deleted");
+                    return Err(ApiError::new(ApiErrorKind::Refused, message));
+                }
+                _ => {}
             }
-            _ => {}
-        }
-        if copy.changed().await.is_err() {
-            if let Some(Ok(Err(error))) = looking.join_next().await {
-                return Err(error);
+            if copy.changed().await.is_err() {
+                if let Some(Ok(Err(error))) = looking.join_next().await {
+                    return Err(error);
+                }
+                let message = format!("cannot follow TaskRun {name}");
+                return Err(ApiError::new(ApiErrorKind::Local, message));
             }
-            let message = format!("cannot follow TaskRun {name}");
-            return Err(ApiError::new(ApiErrorKind::Local, message));
         }
-    }
+    };
+    waits.explain(prefix, awaited, ended).await
 }
 
 /// Returns whether a TaskRun has failed because its namespace does not accept Pods with privileges.

@@ -14,10 +14,11 @@ mod error;
 mod facts;
 mod files;
 mod ignored_annotations;
+mod known_output;
 mod log;
+mod masked_values;
 mod mirror;
 mod observer;
-mod pod_problems;
 mod private_secrets;
 mod proxy;
 mod record_writer;
@@ -29,6 +30,8 @@ mod secret_references;
 mod sent_files;
 mod service_account;
 mod state;
+mod upload;
+mod waits;
 
 #[cfg(test)]
 #[path = "../../../tests/stored-formats/check.rs"]
@@ -43,6 +46,7 @@ use std::time::Duration;
 
 use tenon_task::backend::{Backend, BackendOptions, Sink};
 use tenon_task::cancel::Cancel;
+use tenon_task::clock::now_ms;
 use tenon_task::directories::{make_dir, remove_tree_async};
 use tenon_task::error::BackendError;
 use tenon_task::failure::Failure;
@@ -65,14 +69,17 @@ use tokio::task::JoinSet;
 
 pub use check::checks;
 use error::{ApiError, ApiErrorKind};
+use files::Helper;
 pub use files::check_directory_sizes;
 use ignored_annotations::IgnoredAnnotations;
-use pod_problems::AttemptPod;
+use masked_values::MaskedValues;
 use proxy::KubectlProxy;
 use run::{RunLocation, RunView, WatchedRun};
 use run_secrets::RunSecrets;
 pub use service_account::ServiceAccount;
-use state::AttemptSelector;
+use state::{AttemptSelector, find_state};
+use upload::Upload;
+use waits::{Awaited, WaitWatcher};
 
 /// The Kubernetes cluster that executes the runs, and how to connect to it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -154,6 +161,13 @@ const REMOVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The interval at which the agent checks whether an unavailable cluster responds again.
 const HEALTH_CHECK_INTERVAL: Duration = Duration::from_secs(3);
 
+/// The time after the start of a step from which an agent counts as late, in milliseconds. The step
+/// may then have used values of Secrets that no longer exist.
+const LATE_READ_MS: i64 = 5_000;
+
+/// The reason of a run that cannot be created in the cluster.
+const RUN_REFUSED: &str = "RunRefused";
+
 /// The backend that hands over runs to a Kubernetes cluster.
 pub struct ClusterBackend {
     options: BackendOptions,
@@ -190,6 +204,7 @@ struct HandedOverRun {
     /// failed.
     copied_back: OnceCell<()>,
     secrets: OnceCell<RunSecrets>,
+    masked: MaskedValues,
     ignored_annotations: IgnoredAnnotations,
 }
 
@@ -293,6 +308,7 @@ impl ClusterBackend {
         &self,
         run_id: &str,
         known: &'a HandedOverRun,
+        waits: &WaitWatcher<'_>,
     ) -> Result<&'a WatchedRun, ApiError> {
         let make = || async {
             let spec = known.spec.lock().unwrap_or_else(PoisonError::into_inner).clone();
@@ -320,9 +336,9 @@ impl ClusterBackend {
                     noted
                         .and_then(|noted| fs::write(dir.join(LOCATION_FILE), noted))
                         .map_err(|error| ApiError::new(ApiErrorKind::Local, error.to_string()))?;
-                    let image = self.cluster.helper_image();
-                    let status = &known.requested_status;
-                    run::create(&self.api, &place, delegation, secrets, image, status).await?;
+                    let helper = Helper { image: self.cluster.helper_image(), waits };
+                    let upload = Upload { helper, requested_status: &known.requested_status };
+                    run::create(&self.api, &place, delegation, secrets, &upload).await?;
                     place
                 }
                 (None, Some(place)) => place,
@@ -339,10 +355,18 @@ impl ClusterBackend {
 
     /// Returns the state of the run that an attempt belongs to. Creates the run in the cluster if
     /// it does not exist yet.
-    async fn view(&self, attempt: &AttemptId, cancel: &Cancel) -> Result<RunView, Failure> {
+    async fn view(
+        &self,
+        attempt: &AttemptId,
+        waits: &WaitWatcher<'_>,
+        cancel: &Cancel,
+    ) -> Result<RunView, Failure> {
         let known = self.run_state(&attempt.run_id);
+        let run = self.get_or_create_run(&attempt.run_id, &known, waits);
         tokio::select! {
-            run = self.get_or_create_run(&attempt.run_id, &known) => {
+            // A cancelled upload knows that no task has started, which says more than `Stopped`.
+            biased;
+            run = waits.explain("", || None, run) => {
                 Ok(run.map_err(run_creation_failure)?.view.clone())
             }
             () = cancel.stop.cancelled() => Err(Failure::Stopped),
@@ -368,7 +392,8 @@ impl ClusterBackend {
         let key = attempt_key(&attempt);
         let dir = PodDir::create(&self.options.data_dir, &key, &self.options.owner)?;
         self.record_claims(task);
-        let view = self.view(&attempt, cancel).await?;
+        let waits = WaitWatcher::new(&self.api, Some(sink));
+        let view = self.view(&attempt, &waits, cancel).await?;
         let known = self.run_state(&attempt.run_id);
         known.ignored_annotations.warn(&task.pod_json, sink).await;
         let wanted = AttemptSelector::of(task)?;
@@ -377,27 +402,44 @@ impl ClusterBackend {
             // Only the real Pod has the final names of its Secrets. Their values become part of the
             // plan before any output is read, so a restarted agent masks them too.
             let pod = wait_for_pod(&self.api, view.clone(), &wanted, cancel);
-            let pod = view.while_visible(sink, pod).await?;
-            let read_secrets = async {
-                let secrets = known.secrets(&self.api, &view.place).await;
-                secrets.read_cluster_values(&self.api, &view, pod.as_deref(), sink).await
-            };
-            let values = tokio::select! {
+            view.while_visible(sink, pod).await?;
+            tokio::select! {
                 biased;
-                values = read_secrets => values,
+                () = self.read_secrets(&known, &view, &wanted, sink) => {}
                 () = cancel.kill.cancelled() => return Err(Failure::Stopped),
-            };
-            let plan = FollowPlan::new(task, wanted, values, &dir)?;
+            }
+            let plan = FollowPlan::new(task, wanted.clone(), known.masked.current(), &dir)?;
             dir.save(&plan)?;
             dir.begin(&attempt)?;
-            self.follow(&view, &plan, &BTreeMap::new(), sink, cancel).await
+            self.follow(&view, &plan, &BTreeMap::new(), &waits, sink, cancel).await
         };
-        let ended = report.await;
+        let ended = waits.explain("", || Awaited::attempt(&view, &wanted), report).await;
         if !has_observer {
             self.copy_files_back(&attempt, view, sink, cancel).await;
             self.remove_if_unwanted(&attempt, cancel).await;
         }
         ended
+    }
+
+    /// Reads the values of the cluster's Secrets before the output of an attempt, and warns about
+    /// those that cannot be masked.
+    async fn read_secrets(
+        &self,
+        known: &HandedOverRun,
+        view: &RunView,
+        wanted: &AttemptSelector,
+        sink: &dyn Sink,
+    ) {
+        let state = find_state(wanted, &view.place, &view.runs.borrow(), &view.task_runs.borrow());
+        let is_late = state.first_step_ms().is_some_and(|start| now_ms() - start > LATE_READ_MS);
+        let unread_since_ms = state.start_ms.filter(|_| is_late);
+        let secrets = known.secrets(&self.api, &view.place).await;
+        let of_pod = secrets.learn_pod(&self.api, view, state.pod.as_deref()).await;
+        let of_values =
+            secrets.read_values(&self.api, &view.place, &known.masked, unread_since_ms).await;
+        for warning in of_pod.into_iter().chain(of_values) {
+            sink.note(&format!("warning: {warning}")).await;
+        }
     }
 
     /// Removes the run of a local process from the cluster if its coordinator has gone.
@@ -425,41 +467,45 @@ impl ClusterBackend {
     ) -> Result<Outcome, Failure> {
         let dir = PodDir::of(&self.options.data_dir, &attempt_key(attempt))?;
         let plan: FollowPlan = dir.saved().ok_or_else(Failure::lost_specification)?;
-        let view = self.view(attempt, cancel).await?;
-        let ended = self.follow(&view, &plan, marks, sink, cancel).await;
+        let waits = WaitWatcher::new(&self.api, Some(sink));
+        let view = self.view(attempt, &waits, cancel).await?;
+        let report = self.follow(&view, &plan, marks, &waits, sink, cancel);
+        let ended = waits.explain("", || Awaited::attempt(&view, &plan.wanted), report).await;
         if !plan.has_observer() {
             self.copy_files_back(attempt, view, sink, cancel).await;
         }
         ended
     }
 
-    /// Reports the progress of an attempt and the problems of its Pod, until the attempt has ended.
+    /// Reports the progress of an attempt until it has ended.
     async fn follow(
         &self,
         view: &RunView,
         plan: &FollowPlan,
         marks: &BTreeMap<u32, Mark>,
+        waits: &WaitWatcher<'_>,
         sink: &dyn Sink,
         cancel: &Cancel,
     ) -> Result<Outcome, Failure> {
-        let api = Arc::clone(&self.api);
-        let attempt = FollowedAttempt::new(api, view.clone(), plan, marks, sink, cancel)?.run();
-        let attempt = view.while_visible(sink, attempt);
-        AttemptPod { api: &self.api, view, wanted: &plan.wanted }.explain(attempt, sink).await
+        let (api, known) = (Arc::clone(&self.api), self.run_state(&view.place.run));
+        let attempt =
+            FollowedAttempt::new(api, view.clone(), plan, &known.masked, marks, sink, cancel)?;
+        view.while_visible(sink, attempt.run(waits)).await
     }
 
     /// Copies a finished run's changed files back to the local directories. Later calls for the
     /// same run do nothing.
-    async fn copy_back(&self, known: &HandedOverRun) {
+    async fn copy_back(&self, known: &HandedOverRun, sink: Option<&dyn Sink>) {
         let place = known.run.get().map(|run| &run.view.place);
         let Some(place) = place.filter(|place| !place.directories.is_empty()) else { return };
+        let waits = &WaitWatcher::new(&self.api, sink);
+        let helper = Helper { image: self.cluster.helper_image(), waits };
         let bring = || async {
-            let (code, message) =
-                match files::copy_back(&self.api, place, self.cluster.helper_image()).await {
-                    Ok(None) => return,
-                    Ok(Some(warning)) => (codes::CLUSTER_IGNORED_FILES, warning),
-                    Err(error) => (codes::CLUSTER_FILES, error.message),
-                };
+            let (code, message) = match files::copy_back(&self.api, place, helper).await {
+                Ok(None) => return,
+                Ok(Some(warning)) => (codes::CLUSTER_IGNORED_FILES, warning),
+                Err(error) => (codes::CLUSTER_FILES, error.message),
+            };
             let mut errors = self.copy_errors.lock().unwrap_or_else(PoisonError::into_inner);
             errors.insert(place.run.clone(), BackendError { code, message });
         };
@@ -508,7 +554,10 @@ async fn poll_health(api: Arc<Api>, health: Health) {
 fn run_creation_failure(error: ApiError) -> Failure {
     match error.kind {
         ApiErrorKind::Refused => {
-            Failure::Refused { reason: "RunRefused".to_owned(), message: error.message }
+            Failure::Refused { reason: RUN_REFUSED.to_owned(), message: error.message }
+        }
+        ApiErrorKind::NeverCreated(reason) => {
+            Failure::Refused { reason: reason.to_owned(), message: error.message }
         }
         _ => Failure::Infra { reason: error.code(), message: error.message },
     }
@@ -594,10 +643,10 @@ impl Backend for ClusterBackend {
         _keep_claims: bool,
     ) -> BoxFuture<'a, Result<(), BackendError>> {
         Box::pin(async move {
-            // An agent of a Tenon cluster has already copied the files back, before the end of the
-            // last attempt was reported.
+            // The last attempt has copied the files back, unless it was stopped. Only a local
+            // process can still use them then.
             if !self.options.owner.is_agent() {
-                self.copy_back(&self.run_state(run_id)).await;
+                self.copy_back(&self.run_state(run_id), None).await;
             }
             self.runs.lock().unwrap_or_else(PoisonError::into_inner).remove(run_id);
             let dir = self.run_dir(run_id);
@@ -618,7 +667,7 @@ impl Backend for ClusterBackend {
     fn take_back(&self) -> BoxFuture<'_, Result<(), BackendError>> {
         Box::pin(async move {
             for known in self.all_known() {
-                self.copy_back(&known).await;
+                self.copy_back(&known, None).await;
             }
             let error = self.copy_errors.lock().unwrap_or_else(PoisonError::into_inner).pop_last();
             error.map_or(Ok(()), |(_, error)| Err(error))

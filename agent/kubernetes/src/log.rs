@@ -42,6 +42,8 @@ pub(super) struct ContainerLog {
     /// The name of the container in Kubernetes.
     pub container: String,
     pub record: RecordWriter,
+    /// The time of the log's first line, if an earlier agent has read it.
+    pub first_line_ms: Option<i64>,
     /// The result of the container, or `None` while it is running.
     pub result: watch::Receiver<Option<ContainerResult>>,
 }
@@ -67,7 +69,7 @@ impl ContainerLog {
         if !self.record.position.has_start {
             self.record.add(&Frame::Started { time_ms: started_ms })?;
         }
-        let mut gaps = GapDetector::new(started_ms);
+        let mut gaps = GapDetector::new(self.first_line_ms.unwrap_or(started_ms));
         let came = match self.read_all(&mut gaps).await? {
             LogCompleteness::Complete if gaps.has_gap => {
                 LogCompleteness::Incomplete { why: ROTATED.to_owned() }

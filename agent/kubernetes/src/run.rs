@@ -23,7 +23,8 @@ use super::error::{ApiError, ApiErrorKind};
 use super::mirror::{Objects, mirror};
 use super::private_secrets::{self, PrivateSecrets};
 use super::run_secrets::RunSecrets;
-use super::{files, run_objects};
+use super::upload::Upload;
+use super::{files, masked_values, run_objects};
 
 /// The label with the run ID. All objects that are created in the cluster for a run have this
 /// label.
@@ -353,8 +354,7 @@ pub(super) async fn create(
     place: &RunLocation,
     delegation: &Delegation,
     secrets: &RunSecrets,
-    helper_image: &str,
-    requested_status: &watch::Sender<Option<String>>,
+    upload: &Upload<'_>,
 ) -> Result<(), ApiError> {
     let mut run: Value = serde_json::from_str(&delegation.run_json).map_err(|error| {
         ApiError::new(ApiErrorKind::Refused, format!("the run is not a valid JSON object: {error}"))
@@ -398,12 +398,12 @@ pub(super) async fn create(
                 run_objects::ensure(api, place, one, None).await?;
             }
             if !place.directories.is_empty() {
-                files::copy_in(api, place, &run, &note, helper_image).await?;
+                upload.run(api, place, &run, &note).await?;
             }
             let all = place.resource().collection_path(&place.namespace);
             let mut object = to_cluster_object(run, place);
             // If the run was cancelled in the meantime, its first tasks must not start.
-            if let Some(status) = requested_status.borrow().as_deref() {
+            if let Some(status) = upload.requested_status.borrow().as_deref() {
                 object["spec"]["status"] = place.spec_status(status).into();
             }
             match api.post(&all, &object).await {
@@ -456,6 +456,12 @@ pub(super) async fn remove(api: &Api, place: &RunLocation) -> Result<(), ApiErro
         said => said?,
     };
     files::remove(api, place).await?;
+    let masked = masked_values::secret_name(place, &said);
+    match api.delete(&Resource::Secrets.object_path(&place.namespace, &masked), &json!({})).await {
+        // A run without Secrets needs no permissions for them.
+        Err(error) if error.kind != ApiErrorKind::Forbidden => return Err(error),
+        _ => {}
+    }
     let text = |key: &str| said["data"][key].as_str().unwrap_or_default();
     let private = PrivateSecrets::of(&said);
     run_objects::remove(api, place, text("uid"), text("materials"), &private).await?;

@@ -5,14 +5,16 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use serde_json::Value;
 use tenon_proto::agent::v1::Delegation;
-use tenon_task::backend::Sink;
 use tenon_tekton::k8s::Secret;
 use tenon_tekton::substitute::can_expand_to;
 
 use super::api::{Api, Resource};
 use super::error::{ApiError, ApiErrorKind};
+use super::facts::items;
+use super::masked_values::MaskedValues;
 use super::run::{RUN_LABEL, RunLocation, RunView};
 use super::secret_references::{PossibleNames, account_names, visit_fields, visit_run};
+use super::state::parse_time;
 
 /// The maximum length of a name that can get a suffix. Kubernetes allows 253 characters.
 const MAX_NAME_LENGTH: usize = 200;
@@ -168,6 +170,23 @@ fn secret_names(mut object: Value) -> BTreeSet<String> {
     names
 }
 
+/// Returns the time of an object's last change, as far as Kubernetes has recorded it.
+fn last_change_ms(object: &Value) -> Option<i64> {
+    let metadata = &object["metadata"];
+    let changes = items(&metadata["managedFields"]).iter().map(|fields| &fields["time"]);
+    changes
+        .chain([&metadata["creationTimestamp"]])
+        .filter_map(|time| parse_time(time.as_str()))
+        .max()
+}
+
+fn unread_value_warning(name: &str, change: &str) -> String {
+    format!(
+        "Secret {name} {change}, and Tenon reads this task late: a value that it had in the \
+         meantime may not be masked"
+    )
+}
+
 fn unreadable_account_warning(name: &str, error: &ApiError) -> String {
     format!(
         "cannot read ServiceAccount {name}, so its Secrets may be missing or appear in the output; \
@@ -215,27 +234,24 @@ impl RunSecrets {
         self.list().names(|delivery| delivery == Delivery::Private)
     }
 
-    /// Reads the values of all Secrets that come from the cluster, to mask them in an attempt.
-    /// Results and volumes can pass them between tasks, and an earlier task can have changed them.
-    pub async fn read_cluster_values(
-        &self,
-        api: &Api,
-        view: &RunView,
-        pod: Option<&str>,
-        sink: &dyn Sink,
-    ) -> Vec<Vec<u8>> {
+    /// Adds the Secrets of an attempt's Pod to the list. Returns the warnings for the attempt.
+    pub async fn learn_pod(&self, api: &Api, view: &RunView, pod: Option<&str>) -> Vec<String> {
         self.learn(api, view).await;
         let of_pod = self.pods.lock().await.get(pod.unwrap_or_default()).cloned().flatten();
         let earlier = std::mem::take(&mut self.list().warnings);
-        let (values, warnings) = self.read_values(api, &view.place).await;
-        for warning in earlier.into_iter().chain(of_pod).chain(warnings) {
-            sink.note(&format!("warning: {warning}")).await;
-        }
-        values
+        earlier.into_iter().chain(of_pod).collect()
     }
 
-    /// Returns the values of the Secrets that come from the cluster, and warnings about unread ones.
-    pub async fn read_values(&self, api: &Api, place: &RunLocation) -> (Vec<Vec<u8>>, Vec<String>) {
+    /// Adds the current values of all Secrets that come from the cluster to `masked`, because results
+    /// and volumes can pass them between tasks. Returns warnings about values that may be missing.
+    /// `unread_since_ms` is the start time of an attempt whose steps have run without this agent.
+    pub async fn read_values(
+        &self,
+        api: &Api,
+        place: &RunLocation,
+        masked: &MaskedValues,
+        unread_since_ms: Option<i64>,
+    ) -> Vec<String> {
         let namespace = &place.namespace;
         let mut secrets = self.list().secrets.clone();
         let mut warnings = Vec::new();
@@ -246,10 +262,14 @@ impl RunSecrets {
                 secrets.len()
             ));
         }
-        let mut values = Vec::new();
         for (name, delivery) in secrets.into_iter().take(MAX_CLUSTER_SECRETS) {
             let problem = match api.get(&Resource::Secrets.object_path(namespace, &name)).await {
-                Err(error) if error.kind == ApiErrorKind::NotFound => continue,
+                Err(error) if error.kind == ApiErrorKind::NotFound => {
+                    if unread_since_ms.is_some() && delivery == Delivery::Cluster {
+                        warnings.push(unread_value_warning(&name, "does not exist"));
+                    }
+                    continue;
+                }
                 Err(error) => error.message,
                 // The coordinators know and mask the values of the run's own copies.
                 Ok(secret) if secret["metadata"]["labels"][RUN_LABEL] == place.run => continue,
@@ -258,11 +278,14 @@ impl RunSecrets {
                     {
                         continue;
                     }
+                    if unread_since_ms.is_some() && last_change_ms(&secret) > unread_since_ms {
+                        warnings.push(unread_value_warning(&name, "has changed"));
+                    }
                     // The errors of the parsers could contain a part of the Secret.
                     let secret = serde_json::from_value::<Secret>(secret).ok();
                     match secret.and_then(|secret| tenon_tekton::secrets::values(&secret).ok()) {
                         Some(found) => {
-                            values.extend(found.into_values());
+                            warnings.extend(masked.add(found.into_values()));
                             continue;
                         }
                         None => "the Secret is invalid".to_owned(),
@@ -271,7 +294,9 @@ impl RunSecrets {
             };
             warnings.push(format!("the values of Secret {name} are not masked: {problem}"));
         }
-        (values, warnings)
+        warnings.extend(masked.synchronize(api, place).await);
+        warnings.dedup();
+        warnings
     }
 
     /// Adds the Secrets of all Pods and ServiceAccounts that Tekton has given to the run so far.

@@ -40,14 +40,14 @@ impl ClusterBackend {
         sink: &dyn Sink,
         cancel: &Cancel,
     ) {
-        if view.place.directories.is_empty() || !self.options.owner.is_agent() {
+        if view.place.directories.is_empty() {
             return;
         }
         let known = self.run_state(&attempt.run_id);
         let bring = async {
             if run::is_last(&mut view).await {
                 sink.progress("copying the changed files of the run back", 0, 1);
-                self.copy_back(&known).await;
+                self.copy_back(&known, Some(sink)).await;
             }
         };
         tokio::select! {
@@ -59,6 +59,10 @@ impl ClusterBackend {
                 .await;
             },
             () = cancel.unwanted.cancelled() => {}
+        }
+        // A local process gets the error from `take_back`.
+        if !self.options.owner.is_agent() {
+            return;
         }
         let error =
             self.copy_errors.lock().unwrap_or_else(PoisonError::into_inner).remove(&attempt.run_id);

@@ -14,7 +14,7 @@ use serde_json::Value;
 use tenon_entrypoint::frame::{Ended, Ending};
 use tenon_proto::agent::v1::Verdict;
 use tenon_tekton::k8s::Condition;
-use tenon_tekton::names::child_name;
+use tenon_tekton::names::{child_name, restrict_length};
 use tenon_tekton::v1::{
     ContainerStateTerminated, ParamValue, SidecarState, StepState, TaskRunResult,
 };
@@ -62,6 +62,8 @@ pub(super) struct AttemptState {
     pub steps: usize,
     /// A message that says what the attempt is waiting for. Empty if it is not waiting.
     pub waits_for: String,
+    /// The time at which Tekton started the attempt. `None` until it has a Pod or has ended.
+    pub start_ms: Option<i64>,
     /// The time at which the attempt ended, in milliseconds since the Unix epoch.
     pub time_ms: i64,
     /// The outcome of the attempt, or `None` if it has not finished. Once this is set, steps that
@@ -69,6 +71,24 @@ pub(super) struct AttemptState {
     pub end: Option<AttemptEnd>,
     /// Tekton's verdict about the attempt, if it has finished and its run has an observer.
     pub verdict: Option<Verdict>,
+}
+
+impl AttemptState {
+    /// Returns the start time of the first step that has started.
+    pub fn first_step_ms(&self) -> Option<i64> {
+        self.containers.iter().take(self.steps).find_map(|step| step.started_ms)
+    }
+}
+
+/// Returns the name of a container in Kubernetes. `kind` is `step` or `sidecar`. Tekton shortens long
+/// names, and derives the names in its status from the shortened ones.
+pub(super) fn container_name(kind: &str, name: &str) -> String {
+    restrict_length(&format!("{kind}-{name}"))
+}
+
+fn find_step<'a>(status: &'a TaskRunStatus, name: &str) -> Option<&'a StepState> {
+    let container = container_name("step", name);
+    status.steps.iter().find(|step| step.name == name || step.container == container)
 }
 
 /// The state of a container of the attempt.
@@ -228,6 +248,7 @@ fn condition(conditions: Option<&Vec<Value>>) -> Value {
 struct TaskRunStatus {
     conditions: Vec<Condition>,
     pod_name: String,
+    start_time: Option<String>,
     completion_time: Option<String>,
     steps: Vec<StepState>,
     sidecars: Vec<SidecarState>,
@@ -277,10 +298,9 @@ fn attempt_state(
     }
     // If the previous attempt has the same result for this container, the result belongs to that
     // attempt.
-    let stale =
-        |name: &str| before?.steps.iter().find(|step| step.name == name)?.terminated.as_ref();
+    let stale = |name: &str| find_step(before?, name)?.terminated.as_ref();
     let step = |name: &String| {
-        let state = status.steps.iter().find(|step| step.name == *name)?;
+        let state = find_step(status, name)?;
         let is_old = state.terminated.is_some() && state.terminated.as_ref() == stale(name);
         (!is_old || status.is_over()).then_some(state)
     };
@@ -311,7 +331,11 @@ fn attempt_state(
     let last = containers.last_mut().filter(|_| !status.is_over());
     let is_held = last.is_some_and(|last| last.result.take().is_some());
     for name in &wanted.sidecars {
-        let state = status.sidecars.iter().find(|sidecar| sidecar.name == *name);
+        let container = container_name("sidecar", name);
+        let state = status
+            .sidecars
+            .iter()
+            .find(|sidecar| sidecar.name == *name || sidecar.container == container);
         let mut container = state.map(sidecar_state).unwrap_or_default();
         container.result = container.result.filter(|_| !is_held);
         containers.push(container);
@@ -319,6 +343,7 @@ fn attempt_state(
     let end = status.is_over().then(|| end(status, &containers[..steps.len()]));
     let pod = Some(status.pod_name.clone()).filter(|pod| !pod.is_empty());
     let time_ms = parse_time(status.completion_time.as_deref()).unwrap_or_default();
+    let start = status.start_time.as_ref().or_else(|| before?.completion_time.as_ref());
     let waits = status.succeeded().filter(|it| it.status == "Unknown" && it.reason != "Running");
     let waits_for = waits.map(|it| it.message.clone()).unwrap_or_default();
     AttemptState {
@@ -327,6 +352,7 @@ fn attempt_state(
         containers,
         steps: steps.len(),
         waits_for,
+        start_ms: parse_time(start.map(String::as_str)).or(created),
         time_ms,
         end,
         verdict: None,

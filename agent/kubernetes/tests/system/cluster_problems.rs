@@ -15,7 +15,7 @@ use crate::cluster_secrets::start_cluster;
 use crate::playback::SimulatedCluster;
 use crate::reports::{Reports, TIMEOUT};
 
-async fn wait_until(condition: impl Fn() -> bool) {
+pub async fn wait_until(condition: impl Fn() -> bool) {
     let wait = async {
         while !condition() {
             tokio::time::sleep(Duration::from_millis(5)).await;

@@ -11,7 +11,7 @@ use tenon_task::backend::Backend;
 use tenon_task::cancel::Cancel;
 
 use crate::cluster::{backend, follow, owner, run, task};
-use crate::playback::{SimulatedCluster, SimulatedProblems};
+use crate::playback::{LINES, SimulatedCluster, SimulatedProblems};
 use crate::reports::{Reports, TIMEOUT};
 
 /// Returns a run that mounts the Secret `login`. With a password, the run brings this Secret.
@@ -183,4 +183,41 @@ async fn secrets_that_only_the_real_pod_names_are_masked() {
     tokio::time::timeout(TIMEOUT, other.run_task(&observer, &reports, &cancel)).await.unwrap();
     let reported = format!("{:?}", reports.seen.lock().unwrap());
     assert!(reported.contains("***") && !reported.contains("hello world"), "{reported}");
+}
+
+#[tokio::test]
+async fn a_value_stays_masked_after_its_secret_and_the_agent_have_changed() {
+    let played = start_cluster().await;
+    let set_secret = |value: &str| {
+        let metadata =
+            json!({ "name": "login", "managedFields": [{ "time": "2999-01-01T00:00:00Z" }] });
+        let data = json!({ "key": STANDARD.encode(value) });
+        played.insert("secrets", "web", json!({ "metadata": metadata, "data": data }));
+    };
+    let mut spec = RunSpec { name: "full".to_owned(), ..run_with_login("01rotate", None) };
+    edit_run(&mut spec, |run| run["metadata"]["name"] = "full".into());
+    let homes = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let read = async |agent: &ClusterBackend, name: &str, step: &str| {
+        agent.prepare(&spec).await.unwrap();
+        let (task, reports) = (task(&spec, name, None, 1, &[step]), Reports::default());
+        agent.run_task(&task, &reports, &Cancel::default()).await;
+        agent.forget(task.attempt.as_ref().unwrap()).await;
+        assert_eq!(reports.log().matches("not ***").count(), LINES, "{}", reports.log());
+        reports.said.into_inner().unwrap().join("\n")
+    };
+    set_secret("s3cr3t-word");
+    let first = backend(&played, &homes[0], owner()).await;
+    read(&first, "greet", "write").await;
+
+    set_secret("another-word");
+    read(&first, "after-greet", "show").await;
+    let notes = read(&backend(&played, &homes[1], owner()).await, "after-greet", "show").await;
+    assert!(notes.contains("Secret login has changed"), "{notes}");
+
+    played.remove("secrets", "web", "login");
+    let last = backend(&played, &homes[2], owner()).await;
+    let notes = read(&last, "after-greet", "show").await;
+    assert!(notes.contains("Secret login does not exist"), "{notes}");
+    last.cleanup(&spec.run_id, false).await.unwrap();
+    assert_eq!(played.object_names("secrets"), Vec::<String>::new());
 }

@@ -7,6 +7,7 @@ mod cluster;
 mod cluster_problems;
 mod cluster_secrets;
 mod cluster_verdicts;
+mod cluster_waits;
 mod playback;
 #[path = "../../../task/tests/support/reports.rs"]
 mod reports;

@@ -18,6 +18,8 @@ pub const TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Default)]
 pub struct Reports {
     pub seen: Mutex<Vec<What>>,
+    /// The time of each report in `seen`.
+    pub times: Mutex<Vec<i64>>,
     pub said: Mutex<Vec<String>>,
     pub printed: tokio::sync::Notify,
     /// The positions from which a restarted agent continues after these reports.
@@ -25,12 +27,13 @@ pub struct Reports {
 }
 
 impl Sink for Reports {
-    fn report(&self, _time_ms: i64, what: What, marked: Option<PendingMark>) -> BoxFuture<'_, ()> {
+    fn report(&self, time_ms: i64, what: What, marked: Option<PendingMark>) -> BoxFuture<'_, ()> {
         if let Some(marked) = marked {
             marked.keep();
             self.marks.lock().unwrap().insert(marked.mark.container, marked.mark);
         }
         self.seen.lock().unwrap().push(what);
+        self.times.lock().unwrap().push(time_ms);
         self.printed.notify_one();
         Box::pin(async {})
     }

@@ -25,6 +25,9 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 const RECORDED_RUNS: &str = include_str!("../data/tekton-runs.ndjson");
+/// Single states of a real Tekton's objects. Each line has the name of a situation, a resource and an
+/// object.
+const SNAPSHOTS: &str = include_str!("../data/tekton-snapshots.ndjson");
 /// The number of lines that each container prints. The last two lines follow when the container
 /// ends.
 pub const LINES: usize = 5;
@@ -32,6 +35,8 @@ pub const LINES: usize = 5;
 const SERVER_PATH: &str = "/k8s/clusters/played";
 /// A namespace that only accepts Pods without privileges.
 pub const RESTRICTED_NAMESPACE: &str = "restricted";
+/// A namespace whose ResourceQuota forbids all Pods.
+pub const FULL_NAMESPACE: &str = "full";
 
 type Body = UnsyncBoxBody<Bytes, std::io::Error>;
 /// The plural name of the resource, the namespace, and the name of the object.
@@ -89,6 +94,14 @@ pub fn recorded(run: &str) -> Vec<(String, String, Value)> {
     mine.take_while(Value::is_array)
         .map(|line| (text(&line[0]), text(&line[1]), line[2].clone()))
         .collect()
+}
+
+/// Returns the resources and objects of a recorded situation.
+pub fn snapshot(situation: &str) -> impl Iterator<Item = (String, Value)> {
+    let lines = SNAPSHOTS.lines().map(|line| serde_json::from_str(line).unwrap());
+    lines.filter_map(move |(name, plural, object): (String, String, Value)| {
+        (name == situation).then_some((plural, object))
+    })
 }
 
 /// Applies a JSON merge patch to an object.
@@ -368,7 +381,7 @@ impl SimulatedCluster {
         let number = self.state.lock().unwrap().version;
         object["metadata"]["uid"] = format!("uid-{number}").into();
         match plural {
-            "taskruns" => object["status"] = final_status(namespace, &object),
+            "taskruns" => object["status"] = initial_status(namespace, &object),
             "persistentvolumeclaims" => object["spec"]["storageClassName"] = "local".into(),
             _ => {}
         }
@@ -585,8 +598,12 @@ impl SimulatedCluster {
     }
 }
 
-/// Returns the status of a TaskRun that a client has created. It ends immediately.
-fn final_status(namespace: &str, task_run: &Value) -> Value {
+/// Returns the status of a TaskRun that a client has created. It ends immediately, unless a quota
+/// forbids its Pod.
+fn initial_status(namespace: &str, task_run: &Value) -> Value {
+    if namespace == FULL_NAMESPACE {
+        return snapshot("upload-quota").next().unwrap().1["status"].take();
+    }
     let time = "2026-01-01T00:00:00Z";
     let steps = task_run["spec"]["taskSpec"]["steps"].as_array().unwrap();
     let has_privileges = |step: &Value| step["securityContext"]["runAsNonRoot"] != true;
