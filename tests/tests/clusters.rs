@@ -160,7 +160,11 @@ fn all_backends_tell_the_same() {
         let yaml = format!(
             "apiVersion: tekton.dev/v1\nkind: PipelineRun\nmetadata: {{name: {name}}}\nspec:{spec}\n{BESIDE}"
         );
-        let stream = |tenon: Tenon| told(&tenon.run(&yaml, &["-o", "json"]).expect(code).events());
+        let stream = |tenon: Tenon| {
+            let events = tenon.run(&yaml, &["-o", "json"]).expect(code).events();
+            check_times(&events);
+            told(&events)
+        };
         let docker = stream(Tenon::docker());
         let host = stream(Tenon::host());
         let cluster = stream(Tenon::cluster(&kubeconfig));
@@ -183,6 +187,31 @@ fn containers_report_the_same_events_as_docker() {
         let docker = stream(Tenon::docker());
         for mode in Mode::ALL {
             assert_eq!(stream(Tenon::containers_as(mode)), docker, "{name} as {mode:?}");
+        }
+    }
+}
+
+/// Asserts that each step lies within its attempt, and each attempt within the run.
+fn check_times(events: &[Value]) {
+    // The times have a fixed length, so their texts have the same order.
+    let time = |event: &Value| event["time"].as_str().unwrap().to_owned();
+    let run = time(&events[0])..=time(events.last().unwrap());
+    for start in events.iter().filter(|event| event["kind"] == "task-start") {
+        let of_attempt =
+            |event: &&Value| ["taskRun", "attempt"].iter().all(|key| event[key] == start[key]);
+        let of_kinds = |kinds: [&'static str; 2]| {
+            events
+                .iter()
+                .filter(of_attempt)
+                .filter(move |event| kinds.iter().any(|kind| event["kind"] == *kind))
+        };
+        let attempt = time(start)..=time(of_kinds(["task-retry", "task-end"]).next().unwrap());
+        assert!(
+            run.contains(attempt.start()) && run.contains(attempt.end()),
+            "{attempt:?} {run:?}"
+        );
+        for step in of_kinds(["step-start", "step-end"]) {
+            assert!(attempt.contains(&time(step)), "{step} is outside {attempt:?}");
         }
     }
 }
