@@ -44,7 +44,7 @@ const IGNORED_SETTINGS: [(&str, &[&str], &str); 22] = [
     ),
     ("running-in-environment-with-injected-sidecars", &["true"], "no sidecars are injected"),
     ("send-cloudevents-for-runs", &["true", "false"], USE_SINK),
-    ("set-security-context", &["false"], NO_OWN_CONTAINERS),
+    ("set-security-context", &["true", "false"], NO_OWN_CONTAINERS),
     ("set-security-context-read-only-root-filesystem", &["false"], NO_OWN_CONTAINERS),
 ];
 

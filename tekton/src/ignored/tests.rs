@@ -46,6 +46,7 @@ fn only_settings_that_would_change_something_get_a_warning() {
             "the setting disable-affinity-assistant"
         ]
     );
+    assert_eq!(setting_warning("set-security-context", "true"), None);
     let misspelled = setting_warning("enable-param-enums", "true").unwrap();
     assert!(misspelled.ends_with("did you mean `enable-param-enum`?"), "{misspelled}");
 }
