@@ -62,6 +62,7 @@ pub use growth::CommandWork;
 pub use ids::{AttemptId, RunId};
 pub use origin::VerifiedOrigin;
 pub use outcome::RunOutcome;
+pub use pipeline::preview;
 pub use pipeline_key::PipelineKey;
 pub use policy::{CLAIM_SCOPE, SEPARATE_WORKSPACES};
 pub use report::Report;

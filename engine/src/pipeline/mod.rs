@@ -12,6 +12,7 @@ mod fail_fast;
 mod finish;
 mod kept_rows;
 mod position;
+pub mod preview;
 mod schedule;
 mod skip;
 mod state;
