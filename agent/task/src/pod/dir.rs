@@ -87,6 +87,14 @@ impl PodDir {
         Ok(dir)
     }
 
+    /// Creates both trees in `directory`, for an attempt that gets no secret values and never starts.
+    pub(super) fn create_in(directory: &Path) -> io::Result<PodDir> {
+        let [root, private] = ["pod", "private"].map(|name| directory.join(name));
+        make_dir(&root, 0o700)?;
+        make_dir(&private, 0o700)?;
+        Ok(PodDir { root, private, private_in_memory: true, private_is_executable: true })
+    }
+
     #[expect(clippy::disallowed_methods, reason = "no container mounts these files")]
     fn make(&self, owner: &Owner) -> io::Result<()> {
         for tree in [&self.root, &self.private] {

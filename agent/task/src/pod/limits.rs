@@ -242,7 +242,7 @@ fn storage_warnings(pod: &Pod) -> impl Iterator<Item = String> {
 
 /// Returns a warning if a container has a limit for a device, such as a GPU. The submitter has not
 /// seen a warning if the Task is stored or remote.
-fn device_warning(pod: &Pod) -> Option<String> {
+pub fn device_warning(pod: &Pod) -> Option<String> {
     let steps = pod.steps.iter().map(|step| &step.compute_resources);
     let all = steps.chain(pod.sidecars.iter().map(|sidecar| &sidecar.compute_resources));
     let mut names = all.flat_map(|resources| resources.limits.keys());

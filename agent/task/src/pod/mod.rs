@@ -14,6 +14,7 @@ mod container;
 mod container_names;
 pub mod credentials;
 mod dir;
+mod dry_run;
 mod env;
 mod expand;
 mod fs_group;
@@ -37,8 +38,9 @@ pub use claims::Claims;
 pub use container_names::check_container_names;
 pub use dir::{PodDir, RecoveredWork, attempt_key};
 pub use dir::{READY_CONTENT, runs_dir};
+pub use dry_run::{KeysByName, dry_run};
 pub use fs_group::GroupedVolumes;
-pub use limits::{MemoryBudget, SizeLimit, machine_memory};
+pub use limits::{MemoryBudget, SizeLimit, device_warning, machine_memory};
 pub use materials::{ConfigMapValues, Materials, SecretValues};
 pub use plan::{
     Bind, Confinement, ContainerCommand, ContainerKind, ContainerPlan, Env, Identity, PodPlan,
