@@ -5,6 +5,7 @@ use std::path::Path;
 
 use serde::Serialize;
 use serde_json::{Value, json};
+use tenon_intake::FetchedReferencesByKey;
 use tenon_intake::as_code::{check_schedules, find_misspelt_triggers};
 use tenon_reporter::pretty::{Paint, pad, truncate, width};
 use tenon_tekton::load::Diagnostic;
@@ -15,6 +16,7 @@ use tenon_triggers::TriggerFiles;
 
 use crate::args::{ListArgs, Output, ValidateArgs, VersionArgs};
 use crate::exit::{Exit, Failure};
+use crate::installation::{Installation, Planner, Plans};
 use crate::{input, installation, pipelines_as_code, references, terminal};
 
 /// An error or warning in the output of `tenon validate -o json`.
@@ -73,8 +75,7 @@ pub fn validate(args: &ValidateArgs, state_dir: &Path) -> Result<Exit, Failure> 
     let triggers = TriggerFiles::load(&sources);
     let others = triggers.remove_from(&sources);
     let mut input = pipelines_as_code::check_files(others, &flags, &args.resolvers, state_dir)?;
-    let start_check = installation::StartCheck::new(&sources, &flags);
-    let template_warnings = installation::check_templates(&triggers, &start_check);
+    let template_warnings = installation::check_templates(&triggers, &flags);
     input.diagnostics.extend(free_text);
     input.diagnostics.extend(check_schedules(&input.bundle.documents, tenon_schedule::check_cron));
     for error in find_misspelt_triggers(&input.bundle.documents) {
@@ -83,13 +84,22 @@ pub fn validate(args: &ValidateArgs, state_dir: &Path) -> Result<Exit, Failure> 
         input.diagnostics.push(error);
     }
     pipelines_as_code::check_as_commit(&sources, &mut input);
-    input.diagnostics.extend(triggers.diagnostics);
+    input.diagnostics.extend(triggers.diagnostics.iter().cloned());
     input.diagnostics.extend(template_warnings.iter().cloned());
     let valid = !input.has_errors();
+    let mut fetched = FetchedReferencesByKey::new();
     if valid {
-        let missing = references::check_references(&input, &flags, &args.resolvers, state_dir)?;
+        let missing;
+        (missing, fetched) =
+            references::check_references(&input, &flags, &args.resolvers, state_dir)?;
         input.diagnostics.extend(missing);
     }
+    let files = Installation::read(&sources, &args.files.file, args.namespace.as_deref());
+    let report = files.needs_report().then(|| {
+        let plans = Plans::new(&Planner::new(&files, &args.files.feature_flag, fetched));
+        input.diagnostics.extend(installation::refusal_warnings(&triggers, &plans));
+        installation::analyse(&files, &input, &template_warnings, &plans)
+    });
     let of = |severity: &'static str| -> Vec<DiagnosticEntry<'_>> {
         let faults = input.diagnostics.iter().map(DiagnosticEntry::new);
         faults.filter(|fault| fault.severity == severity).collect()
@@ -120,7 +130,6 @@ pub fn validate(args: &ValidateArgs, state_dir: &Path) -> Result<Exit, Failure> 
         "errors": of("error"),
         "warnings": of("warning"),
     });
-    let report = installation::analyse(&sources, &input, &template_warnings, &args.files.file);
     if let Some(report) = &report {
         value["installation"] = json!(report);
     }

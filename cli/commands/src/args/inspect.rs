@@ -20,6 +20,10 @@ pub struct ValidateArgs {
     #[command(flatten)]
     pub files: FileArgs,
 
+    /// Namespace to which you apply the objects without one, for the report about an installation
+    #[arg(short, long, value_name = "NAME")]
+    pub namespace: Option<String>,
+
     /// How references to remote Tasks and Pipelines are resolved.
     #[command(flatten)]
     pub resolvers: ResolverArgs,

@@ -38,9 +38,12 @@ pub fn files_to_apply(installation: &Installation) -> Vec<String> {
     needed.difference(&left_out).map(|&file| file.to_owned()).collect()
 }
 
-fn apply_command<'a>(files: impl IntoIterator<Item = &'a str>) -> CommandLine {
+fn apply_command<'a>(
+    namespace: Option<&str>,
+    files: impl IntoIterator<Item = &'a str>,
+) -> CommandLine {
     let files = files.into_iter().map(|file| if file == "<stdin>" { "FILE" } else { file });
-    CommandLine::new("kubectl --context tenon apply").options("-f", files)
+    CommandLine::new("kubectl --context tenon apply").namespace(namespace).options("-f", files)
 }
 
 /// Returns the steps that store the objects on a cluster. `files` is from [`files_to_apply`].
@@ -51,15 +54,23 @@ pub fn steps(installation: &Installation, files: &[String]) -> Vec<Finding> {
     }
     let objects = || installation.objects.iter();
     let mut details = Vec::new();
-    let is_namespaced =
-        |object: &&Object| !object.kind.starts_with("Cluster") && object.kind != "Namespace";
-    let stored = objects().filter(|object| is_needed(object));
-    if stored.filter(is_namespaced).any(|object| object.namespace.is_none()) {
+    let namespace = installation.namespace.as_deref();
+    let stored = || objects().filter(|object| is_needed(object) && object.is_namespaced());
+    if stored().any(|object| object.namespace.is_none()) {
         details.push(
-            "Objects without a namespace go to \"default\". For another one, add -n to all \
-             commands."
+            "Objects without a namespace go to \"default\". For another one, create this report \
+             with --namespace."
                 .to_owned(),
         );
+    }
+    let foreign =
+        stored().filter(|object| namespace.is_some() && object.namespace.as_deref() != namespace);
+    let foreign = list_names(foreign.map(|object| object.file.as_str()).collect::<BTreeSet<_>>());
+    if !foreign.is_empty() {
+        details.push(format!(
+            "With -n, kubectl refuses the objects of other namespaces. Apply those without it: \
+             {foreign}"
+        ));
     }
     let left_out = files_with(installation, is_left_out);
     let omitted = list_names(left_out.difference(&needed).copied());
@@ -79,8 +90,9 @@ pub fn steps(installation: &Installation, files: &[String]) -> Vec<Finding> {
             .options("-f", &installation.paths)
             .code(r#"| jq -r '.installation.filesToApply[] | @sh "-f \(.)"'"#)
             .code("| xargs kubectl --context tenon apply")
+            .namespace(namespace)
     } else {
-        apply_command(files.iter().map(String::as_str))
+        apply_command(namespace, files.iter().map(String::as_str))
     };
     let step = Finding::new(
         "apply",
@@ -97,7 +109,7 @@ pub fn steps(installation: &Installation, files: &[String]) -> Vec<Finding> {
          a placeholder. Then apply the rest of the files.",
     )
     .about(obstacles);
-    let apply_edited = [apply_command(needed.intersection(&left_out).copied())];
+    let apply_edited = [apply_command(namespace, needed.intersection(&left_out).copied())];
     if files.is_empty() {
         return vec![edit.details(details).commands(connect).commands(apply_edited)];
     }

@@ -1,13 +1,14 @@
-//! Finds the steps that use their Pod's access to Kubernetes, and the ServiceAccounts of their runs.
+//! Finds the steps that use their Pod's access to Kubernetes or to a cloud provider, and the
+//! ServiceAccounts of their runs.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use super::category::{Category, PIPELINES_GROUP};
+use super::category::Category;
 use super::command_line::{CommandLine, name_or};
-use super::missing_objects::Reference;
-use super::objects::{Installation, Object, fields, is_literal, items, named, text};
+use super::objects::{Installation, fields, text};
+use super::plans::{Origin, Plans};
 use super::report::{Finding, with_objects};
 use super::shell::{self, ShellCommand};
 
@@ -24,46 +25,50 @@ const CATALOG_TASKS: [&str; 7] = [
 /// Texts with which a script finds the API server or the token itself.
 const POD_CREDENTIALS: [&str; 3] =
     ["/run/secrets/kubernetes.io", "KUBERNETES_SERVICE_HOST", "kubernetes.default.svc"];
+/// The annotations with which a ServiceAccount gets an identity at a cloud provider.
+const CLOUD_IDENTITIES: [&str; 3] = [
+    "azure.workload.identity/client-id",
+    "eks.amazonaws.com/role-arn",
+    "iam.gke.io/gcp-service-account",
+];
 
-pub fn steps(installation: &Installation) -> Vec<Finding> {
-    let mut users = Users::default();
-    let mut direct_users = Vec::new();
-    for object in installation.of_category(Category::Supported) {
-        let is_action = object.kind == "StepAction" && container_uses_cluster(&object.json["spec"]);
-        if is_action || uses_cluster_directly(&object.json["spec"], installation) {
-            direct_users.push(object);
-            users.0.insert((definition_kind(&object.kind), &object.name));
-        }
-    }
-    // Tasks refer to StepActions, and Pipelines refer to Tasks.
-    for object in installation.supported("Task").chain(installation.supported("Pipeline")) {
-        if users.is_referenced_in(&object.json["spec"]) {
-            users.0.insert((&object.kind, &object.name));
-        }
-    }
-    // Finished runs count too, because they show which ServiceAccounts are in use.
+pub fn steps(installation: &Installation, plans: &Plans<'_>) -> Vec<Finding> {
+    with_objects([kubernetes_step(installation, plans), cloud_step(installation)])
+}
+
+fn cloud_step(installation: &Installation) -> Finding {
+    let accounts = installation.supported("ServiceAccount").filter(|account| {
+        let annotations = &account.json["metadata"]["annotations"];
+        CLOUD_IDENTITIES.iter().any(|key| annotations.get(key).is_some())
+    });
+    let step = Finding::new(
+        "cloud-identity",
+        "On Tenon, the annotations of these ServiceAccounts give steps no identity at a cloud \
+         provider. Let the provider trust Tenon's ID tokens, and mount a token in the steps, as \
+         docs/pipelines/id-tokens.md describes.",
+    );
+    step.about(accounts).commands([CommandLine::new("tenon id-tokens set --issuer URL")]).blocking()
+}
+
+fn kubernetes_step(installation: &Installation, plans: &Plans<'_>) -> Finding {
+    // No plan contains the steps of ClusterTasks, of invalid objects or of unused StepActions.
+    let unplanned = installation.of_category(Category::Supported).filter(|object| {
+        let steps =
+            object.fields().into_iter().filter(|(key, _)| matches!(*key, "steps" | "sidecars"));
+        let action = (object.kind == "StepAction").then(|| &object.json["spec"]);
+        !plans.contains(object)
+            && steps.map(|(_, step)| step).chain(action).any(container_uses_cluster)
+    });
+    let mut direct_users: Vec<_> = unplanned.collect();
     let mut accounts = BTreeSet::new();
-    let mut pipelines = BTreeMap::new();
-    for owner in &installation.objects {
-        for run in runs(owner) {
-            let spec = &run["spec"];
-            let namespace = match text(&run["metadata"]["namespace"]) {
-                Some(namespace) => Some(resolve_param(namespace, owner)),
-                None => owner.namespace.as_deref(),
-            };
-            let stored = text(&spec["pipelineRef"]["name"])
-                .and_then(|name| installation.find("Pipeline", resolve_param(name, owner), None));
-            let tasks = match stored {
-                Some(pipeline) => pipelines
-                    .entry(pipeline.index)
-                    .or_insert_with(|| users.tasks_in(&pipeline.json["spec"], installation))
-                    .clone(),
-                None if run["kind"] == "TaskRun" && users.includes(spec, installation) => vec![""],
-                None => users.tasks_in(&spec["pipelineSpec"], installation),
-            };
-            for task in tasks {
-                let account = resolve_param(service_account(spec, task), owner);
-                accounts.insert((namespace, name_or(account, "SERVICE_ACCOUNT")));
+    // Finished runs count too, because they show which ServiceAccounts are in use.
+    for run in plans.runs.iter().chain(&plans.past_runs) {
+        for task in run.plan.tasks.iter().filter(|task| task.needs.uses_cluster) {
+            direct_users.push(run.definition_of(task, installation));
+            if !matches!(run.origin, Origin::Unused) {
+                let account = task.needs.service_account.as_deref().unwrap_or_default();
+                accounts
+                    .insert((run.plan.namespace.as_deref(), name_or(account, "SERVICE_ACCOUNT")));
             }
         }
     }
@@ -81,80 +86,16 @@ pub fn steps(installation: &Installation) -> Vec<Finding> {
         "Steps of these objects seem to use their Pod's access to Kubernetes, for example with \
          kubectl. Connect the ServiceAccounts of their runs to that cluster.",
     );
-    with_objects([step.details(details).about(direct_users).commands(commands)])
+    step.details(details).about(direct_users).commands(commands)
 }
 
-/// The kinds and names of the definitions that use the Pod's credentials.
-#[derive(Default)]
-struct Users<'a>(BTreeSet<(&'a str, &'a str)>);
-
-impl Users<'_> {
-    fn is_referenced_in(&self, value: &Value) -> bool {
-        let references = fields(value).into_iter();
-        references
-            .filter_map(|(key, value)| Reference::parse(key, value))
-            .any(|found| self.0.contains(&(definition_kind(found.kind), found.name)))
-    }
-
-    fn includes(&self, task: &Value, installation: &Installation) -> bool {
-        self.is_referenced_in(task) || uses_cluster_directly(task, installation)
-    }
-
-    /// Returns the names of a Pipeline's tasks that use the credentials.
-    fn tasks_in<'v>(&self, spec: &'v Value, installation: &Installation) -> Vec<&'v str> {
-        let tasks = items(&spec["tasks"]).iter().chain(items(&spec["finally"]));
-        let tasks = tasks.filter(|task| self.includes(task, installation));
-        tasks.filter_map(|task| text(&task["name"])).collect()
-    }
+/// Returns whether the Task with this name in Tekton's catalog uses the Pod's credentials.
+pub fn is_catalog_task(name: &str) -> bool {
+    CATALOG_TASKS.contains(&name)
 }
 
-fn definition_kind(kind: &str) -> &str {
-    if kind == "ClusterTask" { "Task" } else { kind }
-}
-
-/// Returns the object if it is a run, and otherwise the runs in its TriggerTemplates.
-pub fn runs(object: &Object) -> Vec<&Value> {
-    if object.group == PIPELINES_GROUP && matches!(&*object.kind, "PipelineRun" | "TaskRun") {
-        return vec![&object.json];
-    }
-    let fields = object.fields().into_iter();
-    let templates = fields.filter(|(key, _)| key.eq_ignore_ascii_case("resourcetemplates"));
-    templates.map(|(_, run)| run).collect()
-}
-
-/// Replaces `$(tt.params.NAME)` with the default in a TriggerTemplate, if it is a constant.
-fn resolve_param<'a>(value: &'a str, template: &'a Object) -> &'a str {
-    let name = value.strip_prefix("$(tt.params.").and_then(|rest| rest.strip_suffix(')'));
-    let default =
-        name.and_then(|name| text(&named(&template.json["spec"]["params"], name)["default"]));
-    default.filter(|default| is_literal(default)).unwrap_or(value)
-}
-
-/// Returns the ServiceAccount of a task in the `spec` of a run, in either API version.
-fn service_account<'a>(spec: &'a Value, task: &str) -> &'a str {
-    let own = items(&spec["taskRunSpecs"]).iter().find(|own| own["pipelineTaskName"] == task);
-    let own = own.unwrap_or(&Value::Null);
-    let choices = [
-        &own["serviceAccountName"],
-        &own["taskServiceAccountName"],
-        &spec["taskRunTemplate"]["serviceAccountName"],
-        &spec["serviceAccountName"],
-    ];
-    choices.into_iter().find_map(text).unwrap_or("default")
-}
-
-/// Returns whether a step in `spec`, or a catalog Task that it refers to, uses the credentials.
-fn uses_cluster_directly(spec: &Value, installation: &Installation) -> bool {
-    fields(spec).into_iter().any(|(key, value)| match key {
-        "steps" | "sidecars" => container_uses_cluster(value),
-        _ => Reference::parse(key, value).is_some_and(|task| {
-            CATALOG_TASKS.contains(&task.name)
-                && installation.find(task.kind, task.name, None).is_none()
-        }),
-    })
-}
-
-fn container_uses_cluster(container: &Value) -> bool {
+/// Returns whether a step or sidecar seems to use the Pod's credentials.
+pub fn container_uses_cluster(container: &Value) -> bool {
     let code = ["script", "command", "args"].into_iter().flat_map(|key| fields(&container[key]));
     let mut code = code.filter_map(|(_, value)| text(value));
     code.any(|code| POD_CREDENTIALS.iter().any(|marker| code.contains(marker)))

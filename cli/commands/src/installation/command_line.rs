@@ -7,6 +7,7 @@ use tenon_tekton::load::MAX_NAME_BYTES;
 use crate::run::next_commands;
 
 /// A shell command, in parts between which a line can be broken.
+#[derive(Default)]
 pub struct CommandLine(Vec<String>);
 
 impl CommandLine {
@@ -17,6 +18,12 @@ impl CommandLine {
     /// Appends shell code.
     pub fn code(mut self, code: &'static str) -> CommandLine {
         self.0.push(code.to_owned());
+        self
+    }
+
+    /// Appends the parts of another command.
+    pub fn append(mut self, other: CommandLine) -> CommandLine {
+        self.0.extend(other.0);
         self
     }
 

@@ -122,12 +122,14 @@ pub fn replacement_steps(installation: &Installation) -> Vec<Finding> {
     .about(installation.objects.iter().filter(|object| uses_chains(object)));
     let settings = Finding::new(
         "settings",
-        "This report has only used Tekton's settings if you passed them with --feature-flag. When \
-         you apply them, kubectl warns about each setting that has no effect.",
+        "A cluster only reads Tekton's settings in the namespace tekton-pipelines, and this report \
+         has planned the runs with those. To also validate the files with them, pass them with \
+         --feature-flag. kubectl warns about each setting that has no effect.",
     )
     .about(installation.of_category(Category::Settings))
     .commands([CommandLine::new("tenon validate")
         .files(&installation.paths)
+        .namespace(installation.namespace.as_deref())
         .code("--feature-flag SETTINGS_FILE")]);
     let operator = Finding::new(
         "operator-settings",

@@ -2,98 +2,21 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::Value;
-
 use super::addresses::ListenerAddress;
 use super::category::served_listeners;
-use super::cluster_credentials::runs;
 use super::command_line::{CommandLine, name_or};
 use super::cron_jobs::CronJob;
-use super::missing_objects::Reference;
-use super::objects::{Installation, Object, fields, is_literal, items, named, text};
+use super::forks::ForkSteps;
+use super::objects::{Installation, Object, text};
+use super::plans::Plans;
 use super::report::{Finding, list_names, with_objects};
+use super::triggers::{Trigger, find_triggers};
 
-/// The interceptors that can check the sender of a request.
-const FORGE_INTERCEPTORS: [&str; 3] = ["github", "gitlab", "bitbucket"];
-/// Parts of the event types and payload fields of pull requests.
-const PULL_REQUEST_MARKERS: [&str; 6] =
-    ["pull_request", "issue_comment", "Merge Request", "merge_request", "pullrequest", "pr:opened"];
-
-/// A trigger that receives the requests of a listener.
-struct Trigger<'a> {
-    name: &'a str,
-    /// The Trigger, or the listener that contains the trigger.
-    owner: &'a Object,
-    spec: &'a Value,
-    /// The group whose interceptors run first, or null.
-    group: &'a Value,
-}
-
-impl<'a> Trigger<'a> {
-    fn checks_secret(&self) -> bool {
-        let mut interceptors =
-            items(&self.group["interceptors"]).iter().chain(items(&self.spec["interceptors"]));
-        interceptors.any(|interceptor| {
-            let mut texts = fields(interceptor).into_iter().filter_map(|(_, value)| text(value));
-            texts.any(|text| text.contains(".compareSecret("))
-                || FORGE_INTERCEPTORS.iter().any(|&forge| {
-                    let param = &named(&interceptor["params"], "secretRef")["value"];
-                    interceptor["ref"]["name"] == forge && param.is_object()
-                        || interceptor[forge]["secretRef"].is_object()
-                })
-        })
-    }
-
-    fn handles_pull_requests(&self) -> bool {
-        let interceptors = [self.group, self.spec].map(|spec| fields(&spec["interceptors"]));
-        let mut texts = interceptors.into_iter().flatten().filter_map(|(_, value)| text(value));
-        texts.any(|text| PULL_REQUEST_MARKERS.iter().any(|marker| text.contains(marker)))
-    }
-
-    /// Returns the parts of the trigger's template in which to search for the fields of its runs.
-    fn template_values(&self, installation: &'a Installation) -> Vec<&'a Value> {
-        let template = &self.spec["template"];
-        let name = text(&template["ref"]).or(text(&template["name"]));
-        let namespace = self.owner.namespace.as_deref();
-        match name.and_then(|name| installation.find("TriggerTemplate", name, namespace)) {
-            Some(stored) => runs(stored),
-            None => fields(template).into_iter().map(|(_, value)| value).collect(),
-        }
-    }
-
-    /// Returns whether the trigger or one of its runs can be outside `namespace`.
-    fn leaves(&self, namespace: &str, installation: &'a Installation) -> bool {
-        let runs = self.template_values(installation).into_iter();
-        let of_runs = runs.filter_map(|run| text(&run["metadata"]["namespace"]));
-        of_runs.chain(self.owner.namespace.as_deref()).any(|other| other != namespace)
-    }
-
-    /// Returns the other namespaces that the trigger's runs read with the resolver `cluster`.
-    fn task_namespaces(&self, installation: &'a Installation) -> BTreeSet<&'a str> {
-        let (mut namespaces, mut visited) = (BTreeSet::new(), BTreeSet::new());
-        let runs = self.template_values(installation).into_iter();
-        for run in runs.filter(|run| run["apiVersion"].is_string()) {
-            let own = text(&run["metadata"]["namespace"]).filter(|name| is_literal(name));
-            let own = own.or(self.owner.namespace.as_deref());
-            let mut pending = vec![run];
-            while let Some(object) = pending.pop() {
-                let references = fields(&object["spec"]).into_iter();
-                let references = references.filter_map(|(key, value)| Reference::parse(key, value));
-                for Reference { kind, name, namespace, .. } in
-                    references.filter(|found| !found.is_remote)
-                {
-                    namespaces.extend(namespace.filter(|&other| other != own.unwrap_or("default")));
-                    let found = installation.find(kind, name, namespace.or(own));
-                    let found = found.filter(|found| visited.insert((found.index, own)));
-                    pending.extend(found.map(|found| &found.json));
-                }
-            }
-        }
-        namespaces
-    }
-}
-
-pub fn steps(installation: &Installation, cron_jobs: &[CronJob<'_>]) -> Vec<Finding> {
+pub fn steps(
+    installation: &Installation,
+    plans: &Plans<'_>,
+    cron_jobs: &[CronJob<'_>],
+) -> Vec<Finding> {
     let scheduled: BTreeSet<&str> = cron_jobs.iter().flat_map(CronJob::listeners).collect();
     let exposed: BTreeSet<&str> = installation.objects.iter().flat_map(served_listeners).collect();
     let mut webhooks = Finding::new(
@@ -107,10 +30,11 @@ pub fn steps(installation: &Installation, cron_jobs: &[CronJob<'_>]) -> Vec<Find
          or send \"Authorization: Bearer TOKEN\". Otherwise, an operator can let everyone who \
          reaches the cluster start these runs.",
     );
-    let mut forks = Finding::new(
-        "forks",
-        "Pull requests from forks start no runs. If you want to run their code, an operator can \
-         allow it.",
+    let mut forks = ForkSteps::new();
+    let mut unknown_namespace = Finding::new(
+        "namespace",
+        "These listeners have no namespace, but select the Triggers of one. If you apply the files \
+         to that namespace, create the report for it. Otherwise, they need --other-namespaces.",
     );
     let mut namespaces = Finding::new(
         "other-namespaces",
@@ -126,22 +50,26 @@ pub fn steps(installation: &Installation, cron_jobs: &[CronJob<'_>]) -> Vec<Find
     for listener in installation.supported("EventListener") {
         let (name, namespace) = (listener.name.as_str(), listener.namespace_or_default());
         let triggers = find_triggers(listener, installation);
-        let allow = |flag| {
-            let allow = CommandLine::new("tenon listeners allow").name(name);
-            [allow.namespace(listener.namespace.as_deref()).code(flag)]
-        };
+        let allow = |flag| [allow_command(listener).code(flag)];
         let selectors = listener.fields().into_iter().filter(|(key, _)| *key == "matchNames");
-        let leaves_namespace = selectors.into_iter().any(|(_, selected)| selected != namespace)
-            || triggers.iter().any(|trigger| trigger.leaves(namespace, installation));
+        let mut selected: BTreeSet<&str> = selectors.filter_map(|(_, name)| text(name)).collect();
+        selected.remove(namespace);
+        let only = selected.first().copied().filter(|&only| selected.len() == 1 && only != "*");
+        let assumed = only.filter(|_| listener.namespace.is_none());
+        if assumed.is_some() {
+            let validate = CommandLine::new("tenon validate").files(&installation.paths);
+            unknown_namespace =
+                unknown_namespace.about([listener]).commands([validate.namespace(assumed)]);
+        }
+        let leaves_namespace = assumed.is_none() && !selected.is_empty()
+            || triggers.iter().any(|one| leaves(one, assumed.unwrap_or(namespace), installation));
         if leaves_namespace {
             namespaces = namespaces.about([listener]).commands(allow("--other-namespaces"));
         }
-        let others: BTreeSet<&str> =
-            triggers.iter().flat_map(|trigger| trigger.task_namespaces(installation)).collect();
+        let runs = triggers.iter().flat_map(|trigger| plans.of_trigger(trigger, installation));
+        let others: BTreeSet<&String> = runs.flat_map(|run| &run.other_namespaces).collect();
         for other in others {
-            let allow = CommandLine::new("tenon listeners allow").name(name);
-            let allow = allow.namespace(listener.namespace.as_deref());
-            let allow = allow.option("--tasks-from", name_or(other, "NAMESPACE"));
+            let allow = allow_command(listener).option("--tasks-from", name_or(other, "NAMESPACE"));
             shared_tasks = shared_tasks.about([listener]).commands([allow]);
         }
         // A listener that only CronJobs call needs no webhook, and should not become public.
@@ -161,7 +89,9 @@ pub fn steps(installation: &Installation, cron_jobs: &[CronJob<'_>]) -> Vec<Find
         if leaves_namespace {
             try_listener = try_listener.code("--other-namespaces");
         }
-        let header = event_header(&triggers);
+        let types = triggers.iter().find_map(Trigger::event_types);
+        let header =
+            types.and_then(|(header, types)| Some(format!("{header}: {}", text(&types[0])?)));
         webhooks = webhooks
             .about([listener])
             .details([address.url()])
@@ -174,80 +104,23 @@ pub fn steps(installation: &Installation, cron_jobs: &[CronJob<'_>]) -> Vec<Find
                 .details([format!("{name}: {open}")])
                 .commands(allow("--anonymous"));
         }
-        if triggers.iter().any(Trigger::handles_pull_requests) {
-            forks = forks.about([listener]).commands(allow("--forks"));
-        }
+        forks = forks.add(listener, &triggers, installation, plans);
     }
     let webhooks = webhooks.commands([CommandLine::new("tenon listeners list")]);
-    with_objects([namespaces, shared_tasks, anonymous, forks, webhooks])
+    let ForkSteps { runs, secrets } = forks;
+    with_objects([unknown_namespace, namespaces, shared_tasks, anonymous, runs, secrets, webhooks])
 }
 
-/// Returns the header with the first event type that a trigger accepts.
-fn event_header(triggers: &[Trigger<'_>]) -> Option<String> {
-    let specs = triggers.iter().flat_map(|trigger| [trigger.group, trigger.spec]);
-    specs.flat_map(|spec| items(&spec["interceptors"])).find_map(|interceptor| {
-        let headers = ["X-GitHub-Event", "X-Gitlab-Event", "X-Event-Key"];
-        FORGE_INTERCEPTORS.into_iter().zip(headers).find_map(|(forge, header)| {
-            let types = if interceptor["ref"]["name"] == forge {
-                &named(&interceptor["params"], "eventTypes")["value"]
-            } else {
-                &interceptor[forge]["eventTypes"]
-            };
-            Some(format!("{header}: {}", text(&types[0])?))
-        })
-    })
+/// Returns the start of the command that gives a listener a permission.
+pub fn allow_command(listener: &Object) -> CommandLine {
+    let allow = CommandLine::new("tenon listeners allow").name(&listener.name);
+    allow.namespace(listener.namespace.as_deref())
 }
 
-fn find_triggers<'a>(listener: &'a Object, installation: &'a Installation) -> Vec<Trigger<'a>> {
-    let spec = &listener.json["spec"];
-    let stored = |owner: &'a Object, group| Trigger {
-        name: &owner.name,
-        owner,
-        spec: &owner.json["spec"],
-        group,
-    };
-    let mut triggers = Vec::new();
-    for trigger in items(&spec["triggers"]) {
-        if let Some(name) = text(&trigger["triggerRef"]) {
-            let found = installation.find("Trigger", name, listener.namespace.as_deref());
-            triggers.extend(found.map(|found| stored(found, &Value::Null)));
-        } else {
-            let name = text(&trigger["name"]).unwrap_or("(unnamed)");
-            triggers.push(Trigger { name, owner: listener, spec: trigger, group: &Value::Null });
-        }
-    }
-    // A Trigger counts once, with the first selector that matches it.
-    let groups = items(&spec["triggerGroups"]).iter();
-    let groups = groups.map(|group| (&group["triggerSelector"], group));
-    let selectors: Vec<_> = [(spec, &Value::Null)].into_iter().chain(groups).collect();
-    for trigger in installation.supported("Trigger") {
-        let first = selectors.iter().find(|(selector, _)| selects(selector, listener, trigger));
-        triggers.extend(first.map(|(_, group)| stored(trigger, group)));
-    }
-    triggers
-}
-
-/// Returns whether the `namespaceSelector` and `labelSelector` in `selector` match a Trigger.
-fn selects(selector: &Value, listener: &Object, trigger: &Object) -> bool {
-    let namespaces = items(&selector["namespaceSelector"]["matchNames"]);
-    let label_selector = &selector["labelSelector"];
-    let namespace = trigger.namespace.as_deref().unwrap_or(listener.namespace_or_default());
-    let is_in_scope = if namespaces.is_empty() {
-        label_selector.is_object() && namespace == listener.namespace_or_default()
-    } else {
-        namespaces.iter().any(|selected| selected == "*" || selected == namespace)
-    };
-    let labels = &trigger.json["metadata"]["labels"];
-    let mut required = label_selector["matchLabels"].as_object().into_iter().flatten();
-    is_in_scope
-        && required.all(|(key, value)| labels[key] == *value)
-        && items(&label_selector["matchExpressions"]).iter().all(|expression| {
-            let label = &labels[text(&expression["key"]).unwrap_or_default()];
-            match text(&expression["operator"]) {
-                Some("In") => items(&expression["values"]).contains(label),
-                Some("NotIn") => !items(&expression["values"]).contains(label),
-                Some("DoesNotExist") => label.is_null(),
-                _ => !label.is_null(),
-            }
-        })
+/// Returns whether a trigger or one of its runs can be outside `namespace`.
+fn leaves<'a>(trigger: &Trigger<'a>, namespace: &str, installation: &'a Installation) -> bool {
+    let resources = trigger.template(installation).map(|template| template.resources());
+    let of_runs = resources.into_iter().flatten();
+    let of_runs = of_runs.filter_map(|run| text(&run["metadata"]["namespace"]));
+    of_runs.chain(trigger.owner.namespace.as_deref()).any(|other| other != namespace)
 }

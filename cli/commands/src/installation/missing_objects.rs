@@ -8,22 +8,24 @@ use tenon_tekton::load::PIPELINES_AS_CODE_PREFIX;
 
 use super::category::{Category, PIPELINES_GROUP, TRIGGERS_GROUP};
 use super::command_line::{CommandLine, name_or};
-use super::objects::{Installation, Object, is_literal, named, text};
+use super::objects::{Installation, Object, is_literal, items, named, text};
+use super::plans::Plans;
 use super::report::{Finding, with_objects};
+use super::samples::is_known;
 
 /// A reference to a Task, ClusterTask, Pipeline or StepAction.
-pub struct Reference<'a> {
-    pub kind: &'static str,
-    pub name: &'a str,
+struct Reference<'a> {
+    kind: &'static str,
+    name: &'a str,
     /// The namespace that the resolver `cluster` reads.
-    pub namespace: Option<&'a str>,
+    namespace: Option<&'a str>,
     /// Whether a resolver fetches the object from outside the cluster.
-    pub is_remote: bool,
+    is_remote: bool,
 }
 
 impl<'a> Reference<'a> {
     /// Parses a field such as `taskRef`. Returns `None` for other fields and for custom tasks.
-    pub fn parse(key: &str, value: &'a Value) -> Option<Reference<'a>> {
+    fn parse(key: &str, value: &'a Value) -> Option<Reference<'a>> {
         let (kind, value) = match (key, text(&value["kind"])) {
             ("taskRef", Some("ClusterTask")) => ("ClusterTask", value),
             ("taskRef", None | Some("Task" | "task")) => ("Task", value),
@@ -78,6 +80,13 @@ impl<'a> Missing<'a> {
         self.objects.entry((kind, namespace)).or_default().insert(name);
     }
 
+    /// Returns the namespace and the name of each object.
+    fn names(&self) -> impl Iterator<Item = (Option<&'a str>, &'a str)> {
+        let objects = self.objects.iter();
+        objects
+            .flat_map(|(&(_, namespace), names)| names.iter().map(move |&name| (namespace, name)))
+    }
+
     /// Returns the commands that copy the objects from the old cluster.
     pub fn copy_commands(&self) -> Vec<CommandLine> {
         let commands = self.objects.iter().map(|(&(kind, namespace), names)| {
@@ -95,10 +104,62 @@ impl<'a> Missing<'a> {
     }
 }
 
-pub fn steps(installation: &Installation, checked: &LoadedDocuments) -> Vec<Finding> {
-    let [secrets, config_maps] = data_steps(installation);
-    let definitions = definitions_step(installation, checked);
-    with_objects([definitions, triggers_step(installation), secrets, config_maps])
+pub fn steps(
+    installation: &Installation,
+    checked: &LoadedDocuments,
+    plans: &Plans<'_>,
+) -> Vec<Finding> {
+    let [secrets, config_maps] = data_steps(installation, plans);
+    with_objects([
+        definitions_step(installation, checked),
+        triggers_step(installation),
+        accounts_step(installation, plans),
+        secrets,
+        config_maps,
+        claims_step(installation, plans),
+    ])
+}
+
+fn accounts_step(installation: &Installation, plans: &Plans<'_>) -> Finding {
+    let mut missing = Missing::default();
+    for (run, task) in plans.tasks() {
+        if let Some(name) = run.plan.missing_account(task, installation) {
+            missing.add("ServiceAccount", run.plan.namespace.as_deref(), name);
+            missing.users.push(run.owner);
+        }
+    }
+    let copy_secrets = missing.names().map(|(namespace, name)| {
+        CommandLine::new("kubectl --context OLD get serviceaccount")
+            .name(name)
+            .namespace(namespace)
+            .code("-o 'jsonpath={.secrets[*].name} {.imagePullSecrets[*].name}'")
+            .code("| xargs -r kubectl --context OLD get secret")
+            .namespace(namespace)
+            .code("-o yaml")
+            .code("| kubectl --context tenon create -f -")
+    });
+    let message = "Runs use ServiceAccounts that are not in the files. Copy them with their Secrets, \
+                   or the steps have no credentials for Git and registries.";
+    let commands: Vec<_> = missing.copy_commands().into_iter().chain(copy_secrets).collect();
+    Finding::new("missing-service-accounts", message).commands(commands).about(missing.users)
+}
+
+fn claims_step(installation: &Installation, plans: &Plans<'_>) -> Finding {
+    let (kind, mut missing) = ("PersistentVolumeClaim", Missing::default());
+    for (run, task) in plans.tasks() {
+        let namespace = run.plan.namespace.as_deref();
+        let claims = task.needs.claims.iter();
+        for name in claims.filter(|name| installation.find(kind, name, namespace).is_none()) {
+            missing.add(kind, namespace, name);
+            missing.users.push(run.owner);
+        }
+    }
+    let create =
+        |(namespace, name)| CommandLine::new("tenon claims create").name(name).namespace(namespace);
+    let message = "Tasks mount claims that are not in the files. Create them, or each run gets a \
+                   temporary directory and keeps nothing. New claims are empty.";
+    let commands: Vec<_> = missing.names().map(create).collect();
+    Finding::new("missing-claims", message).commands(commands).about(missing.users)
 }
 
 /// Returns the kind and name of the Trigger, binding or template that a field refers to.
@@ -163,29 +224,48 @@ fn definitions_step(installation: &Installation, checked: &LoadedDocuments) -> F
     Finding::new("missing-tasks", message).commands(missing.copy_commands()).about(missing.users)
 }
 
-/// Returns the kind, name and key of the Secret or ConfigMap that a field requires.
-fn data_reference<'a>(
-    owner: &Object,
-    key: &str,
-    value: &'a Value,
-) -> Option<(&'static str, &'a str, Option<&'a str>)> {
-    let name = text(&value["secretName"]).or(text(&value["name"]))?;
-    let kind = match key {
-        "secretKeyRef" | "secretRef" | "secret" | "imagePullSecrets" => "Secret",
-        // This is the param `secretRef` of an interceptor.
-        "value" if text(&value["secretKey"]).is_some() => "Secret",
-        "secrets" if owner.kind == "ServiceAccount" => "Secret",
-        "configMapKeyRef" | "configMapRef" | "configMap" => "ConfigMap",
-        _ => return None,
-    };
-    let is_generated = name == "kube-root-ca.crt"
-        || owner.kind == "ServiceAccount"
-            && name.strip_prefix(&owner.name).is_some_and(|suffix| {
-                let random = suffix.strip_prefix("-token-").or(suffix.strip_prefix("-dockercfg-"));
-                random.is_some_and(|random| random.len() == 5)
-            });
-    let key = text(&value["key"]).or(text(&value["secretKey"])).filter(|key| is_literal(key));
-    (is_literal(name) && !is_generated && value["optional"] != true).then_some((kind, name, key))
+/// A reference to a Secret or a ConfigMap.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct DataReference {
+    pub kind: &'static str,
+    pub name: String,
+    /// The keys that the reference selects. Empty if it uses the whole object.
+    pub keys: Vec<String>,
+    pub is_optional: bool,
+}
+
+impl DataReference {
+    /// Parses a field such as `secretKeyRef`. Returns `None` for other fields.
+    pub fn parse(field: &str, value: &Value) -> Option<DataReference> {
+        let name = text(&value["secretName"]).or(text(&value["name"]))?.to_owned();
+        let kind = match field {
+            "secretKeyRef" | "secretRef" | "secret" | "secrets" | "imagePullSecrets" => "Secret",
+            // This is the param `secretRef` of an interceptor.
+            "value" if text(&value["secretKey"]).is_some() => "Secret",
+            "configMapKeyRef" | "configMapRef" | "configMap" => "ConfigMap",
+            _ => return None,
+        };
+        let of_items = items(&value["items"]).iter().map(|item| &item["key"]);
+        let keys = [&value["key"], &value["secretKey"]].into_iter().chain(of_items);
+        let keys = keys.filter_map(text).map(str::to_owned).collect();
+        Some(DataReference { kind, name, keys, is_optional: value["optional"] == true })
+    }
+
+    /// Returns whether Kubernetes or OpenShift has created the Secret for a ServiceAccount.
+    pub fn is_generated_for(&self, account: &str) -> bool {
+        self.name.strip_prefix(account).is_some_and(|suffix| {
+            let random = suffix.strip_prefix("-token-").or(suffix.strip_prefix("-dockercfg-"));
+            random.is_some_and(|random| random.len() == 5)
+        })
+    }
+}
+
+/// Returns the references that are written in an object.
+fn written_references(object: &Object) -> Vec<DataReference> {
+    let is_account = object.kind == "ServiceAccount";
+    let fields = object.fields().into_iter().filter(|(field, _)| is_account || *field != "secrets");
+    let found = fields.filter_map(|(field, value)| DataReference::parse(field, value));
+    found.filter(|found| !(is_account && found.is_generated_for(&object.name))).collect()
 }
 
 pub fn set_secret_command(namespace: Option<&str>, name: &str, key: &str) -> CommandLine {
@@ -194,24 +274,37 @@ pub fn set_secret_command(namespace: Option<&str>, name: &str, key: &str) -> Com
 }
 
 /// Returns the steps for missing Secrets and for missing ConfigMaps.
-fn data_steps(installation: &Installation) -> [Finding; 2] {
+fn data_steps(installation: &Installation, plans: &Plans<'_>) -> [Finding; 2] {
+    // A plan has the real names and namespaces for Tasks and Pipelines.
+    let unplanned = installation
+        .of_category(Category::Supported)
+        .filter(|object| !(matches!(&*object.kind, "Task" | "Pipeline") && plans.contains(object)));
+    let written: Vec<_> = unplanned.map(|object| (object, written_references(object))).collect();
+    let written = written.iter().flat_map(|(object, references)| {
+        references.iter().map(|found| (*object, object.namespace.as_deref(), found))
+    });
+    let planned = plans.tasks().flat_map(|(run, task)| {
+        let (user, namespace) =
+            (run.definition_of(task, installation), run.plan.namespace.as_deref());
+        task.needs.data.iter().map(move |found| (user, namespace, found))
+    });
     let (mut secrets, mut config_maps) = (Missing::default(), Missing::default());
     let mut secret_keys = BTreeSet::new();
-    for object in installation.of_category(Category::Supported) {
-        let namespace = object.namespace.as_deref();
-        let fields = object.fields().into_iter();
-        for (kind, name, key) in
-            fields.filter_map(|(key, value)| data_reference(object, key, value))
+    for (user, namespace, reference) in written.chain(planned) {
+        let (kind, name) = (reference.kind, reference.name.as_str());
+        if reference.is_optional
+            || !is_known(name)
+            || installation.find(kind, name, namespace).is_some()
         {
-            if installation.find(kind, name, namespace).is_some() {
-                continue;
+            continue;
+        }
+        let missing = if kind == "Secret" { &mut secrets } else { &mut config_maps };
+        missing.users.push(user);
+        match reference.keys.as_slice() {
+            [key] if kind == "Secret" && is_known(key) => {
+                secret_keys.insert((namespace, name, key.as_str()));
             }
-            let missing = if kind == "Secret" { &mut secrets } else { &mut config_maps };
-            missing.users.push(object);
-            match key {
-                Some(key) if kind == "Secret" => _ = secret_keys.insert((namespace, name, key)),
-                _ => missing.add(kind, namespace, name),
-            }
+            _ => missing.add(kind, namespace, name),
         }
     }
     let is_copied = |namespace, name| {

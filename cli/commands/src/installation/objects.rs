@@ -4,9 +4,13 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use serde_json::Value;
+use tenon_tekton::ignored::is_setting;
 use tenon_tekton::load::{self, Diagnostic, MAX_NAME_BYTES, MAX_YAML_SIZE, Node, Source};
 
-use super::category::{Category, categorise};
+use super::category::{Category, categorise, is_installation};
+
+/// The namespace from which a cluster reads Tekton's settings.
+const SETTINGS_NAMESPACE: &str = "tekton-pipelines";
 
 /// A Kubernetes object in the files.
 pub struct Object {
@@ -33,6 +37,11 @@ impl Object {
         self.namespace.as_deref().unwrap_or("default")
     }
 
+    /// Returns whether objects of this kind belong to a namespace.
+    pub fn is_namespaced(&self) -> bool {
+        !self.kind.starts_with("Cluster") && self.kind != "Namespace"
+    }
+
     /// Returns the [`fields`] of the object, except for its metadata and status.
     pub fn fields(&self) -> Vec<(&str, &Value)> {
         let mut found = Vec::new();
@@ -52,17 +61,20 @@ pub struct Installation {
     pub unread_files: Vec<String>,
     /// The paths that the user has selected. Empty for stdin and for the default files.
     pub paths: Vec<String>,
+    /// The namespace that the user has chosen for the objects without one.
+    pub namespace: Option<String>,
     /// The indexes of the objects, by kind and name. An ExternalSecret counts as its Secret.
     by_name: BTreeMap<(String, String), Vec<usize>>,
 }
 
 impl Installation {
-    pub fn read(sources: &[Source], paths: &[PathBuf]) -> Installation {
+    pub fn read(sources: &[Source], paths: &[PathBuf], namespace: Option<&str>) -> Installation {
         let paths = paths.iter().map(|path| path.display().to_string());
         let mut installation = Installation {
             objects: Vec::new(),
             unread_files: Vec::new(),
             paths: paths.filter(|path| path != "-").collect(),
+            namespace: namespace.map(str::to_owned),
             by_name: BTreeMap::new(),
         };
         // YAML aliases can make the values much larger than their text.
@@ -108,6 +120,9 @@ impl Installation {
             is_in_list: list.is_some(),
             json,
         };
+        if object.namespace.is_none() && object.is_namespaced() {
+            object.namespace.clone_from(&self.namespace);
+        }
         object.category = categorise(&object);
         let key = if object.category == Category::ExternalSecret {
             let target = text(&object.json["spec"]["target"]["name"]).unwrap_or(&object.name);
@@ -117,6 +132,20 @@ impl Installation {
         };
         self.by_name.entry(key).or_default().push(object.index);
         self.objects.push(object);
+    }
+
+    /// Returns whether the files are more than pipelines, and therefore get a report.
+    pub fn needs_report(&self) -> bool {
+        is_installation(&self.objects)
+    }
+
+    /// Returns the settings that a cluster has after the files are applied.
+    pub fn settings(&self) -> impl Iterator<Item = (&str, &str)> {
+        let maps = self.of_category(Category::Settings);
+        let maps = maps.filter(|map| map.namespace.as_deref() == Some(SETTINGS_NAMESPACE));
+        let entries = maps.flat_map(|map| map.json["data"].as_object().into_iter().flatten());
+        let entries = entries.filter_map(|(name, value)| Some((name.as_str(), value.as_str()?)));
+        entries.filter(|(name, _)| is_setting(name))
     }
 
     pub fn of_category(&self, category: Category) -> impl Iterator<Item = &Object> {

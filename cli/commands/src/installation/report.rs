@@ -1,5 +1,7 @@
 //! The content of the report, which is also its JSON format.
 
+use std::collections::BTreeSet;
+
 use serde::Serialize;
 use tenon_reporter::pretty::escape_controls;
 
@@ -8,6 +10,8 @@ use super::objects::Object;
 
 /// The maximum number of names in a sentence or list for people. JSON has all objects.
 pub const MAX_LISTED: usize = 5;
+/// The maximum number of details in a step about tasks.
+const MAX_DETAILS: usize = 50;
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -56,6 +60,15 @@ impl Finding {
     pub fn details(mut self, details: impl IntoIterator<Item = String>) -> Finding {
         self.details.extend(details.into_iter().map(|line| escape_controls(&line).into_owned()));
         self
+    }
+
+    /// Adds the first [`MAX_DETAILS`] different details, and counts the others.
+    pub fn limited_details(self, details: impl IntoIterator<Item = String>) -> Finding {
+        let mut seen = BTreeSet::new();
+        let mut details = details.into_iter().filter(|line| seen.insert(line.clone()));
+        let listed: Vec<String> = details.by_ref().take(MAX_DETAILS).collect();
+        let more = details.count();
+        self.details(listed).details((more > 0).then(|| format!("and {more} more")))
     }
 
     pub fn commands(mut self, commands: impl IntoIterator<Item = CommandLine>) -> Finding {

@@ -19,7 +19,7 @@ use tenon_triggers::{
 use super::RunOptionParser;
 use crate::args::{ListenersTryArgs, Output, RunArgs};
 use crate::exit::{Exit, Failure};
-use crate::installation::{Start, StartCheck};
+use crate::installation::{Installation, Planner, Start};
 use crate::{input, print_output, random, run, terminal};
 
 /// The result of one trigger in the output.
@@ -75,8 +75,13 @@ pub fn try_payload(
         outcomes.into_iter().map(|outcome| TriggerReport::new(outcome, &flags)).collect();
     // With --run, the engine checks the runs itself, after the options have changed them.
     if !args.run {
-        let start_check = StartCheck::new(&sources, &flags);
-        reports.iter_mut().for_each(|report| report.check_start(&start_check));
+        let objects = Installation::read(&sources, &[], None);
+        let planner = Planner::new(
+            &objects,
+            &run_args.files.feature_flag,
+            tenon_intake::FetchedReferencesByKey::new(),
+        );
+        reports.iter_mut().for_each(|report| report.check_start(&planner));
     }
     let has = |verdict| reports.iter().any(|report| report.result == verdict);
     let exit = if has(Verdict::Failed) { Exit::Validation } else { Exit::Success };
@@ -235,13 +240,13 @@ impl TriggerReport {
         report
     }
 
-    /// Fails a matched trigger if one of its runs would fail before its first task.
-    fn check_start(&mut self, start_check: &StartCheck<'_>) {
+    /// Fails a matched trigger if one of its runs has a task that cannot start.
+    fn check_start(&mut self, planner: &Planner<'_>) {
         if self.result != Verdict::Matched {
             return;
         }
         for run in &self.runs {
-            match start_check.check(run, &self.companions, Some(&self.namespace)) {
+            match planner.plan(run, &self.companions, Some(&self.namespace)).into_start() {
                 Start::Accepted => {}
                 Start::Unknown(reason) => {
                     self.reason = format!("not checked whether the run can start: {reason}");

@@ -120,13 +120,13 @@ pub fn omit_reported_errors<'m>(message: &'m str, reported: &[String]) -> &'m st
 }
 
 /// Tries to resolve the remote references in the documents, and returns a warning for each one that
-/// fails. Skips references that depend on params without a value.
+/// fails, and the responses. Skips references that depend on params without a value.
 pub fn check_references(
     input: &LoadedDocuments,
     flags: &tenon_tekton::flags::FeatureFlags,
     args: &ResolverArgs,
     state_dir: &std::path::Path,
-) -> Result<Vec<Diagnostic>, Failure> {
+) -> Result<(Vec<Diagnostic>, FetchedReferencesByKey), Failure> {
     let mut fetching = ReferenceFetcher::default();
     loop {
         let probes = intake::probes(&input.bundle, flags, &fetching.answers);
@@ -137,7 +137,7 @@ pub fn check_references(
             .collect();
         if wanted.is_empty() {
             fetching.find_unusable(probes.iter().map(|(submission, _)| submission));
-            return Ok(fetching.warnings(&input.bundle));
+            return Ok((fetching.warnings(&input.bundle), fetching.answers));
         }
         let secrets = secrets(probes.iter().map(|(submission, secrets)| (submission, secrets)));
         let known = probes.first().map(|(submission, _)| submission);

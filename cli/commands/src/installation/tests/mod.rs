@@ -1,14 +1,17 @@
 //! Tests the report about an installation.
 
+mod planned;
+
 use std::process::Command;
 
 use serde_json::{Value, json};
+use tenon_intake::FetchedReferencesByKey;
 use tenon_reporter::pretty::{Style, is_terminal_control, width};
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::load::Source;
 use tenon_triggers::TriggerFiles;
 
-use super::{Report, StartCheck, analyse, check_templates};
+use super::{Installation, Planner, Plans, Report, analyse, check_templates};
 
 const TASK: &str = "{apiVersion: tekton.dev/v1, kind: Task, metadata: {name: build, namespace: ci},
   spec: {steps: [{image: alpine, script: make}]}}";
@@ -20,15 +23,20 @@ fn report_for(documents: &[&str]) -> Option<Report> {
 }
 
 fn report_for_files(files: &[(&str, &str)]) -> Option<Report> {
+    report_in(None, files)
+}
+
+fn report_in(namespace: Option<&str>, files: &[(&str, &str)]) -> Option<Report> {
     let sources: Vec<Source> = files
         .iter()
         .map(|&(name, text)| Source { name: name.to_owned(), text: text.into() })
         .collect();
     let flags = FeatureFlags::default();
     let checked = tenon_intake::check(&sources, &flags);
-    let warnings =
-        check_templates(&TriggerFiles::load(&sources), &StartCheck::new(&sources, &flags));
-    analyse(&sources, &checked, &warnings, &["ci".into()])
+    let warnings = check_templates(&TriggerFiles::load(&sources), &flags);
+    let installation = Installation::read(&sources, &["ci".into()], namespace);
+    let plans = Plans::new(&Planner::new(&installation, &[], FetchedReferencesByKey::new()));
+    installation.needs_report().then(|| analyse(&installation, &checked, &warnings, &plans))
 }
 
 fn json_for(documents: &[&str]) -> Value {
@@ -298,7 +306,7 @@ fn steps_that_use_the_credentials_of_their_pod_are_recognised() {
 #[test]
 fn only_the_service_account_of_the_deploying_task_is_connected() {
     let tasks = ["build", "deploy"].map(|name| json!({"name": name, "taskRef": {"name": name}}));
-    let run = json!({"kind": "PipelineRun", "spec": {
+    let run = json!({"apiVersion": "tekton.dev/v1", "kind": "PipelineRun", "metadata": {"name": "a"}, "spec": {
         "pipelineRef": {"name": "release"},
         "taskRunTemplate": {"serviceAccountName": "builder"},
         "taskRunSpecs": [{"pipelineTaskName": "deploy", "serviceAccountName": "$(tt.params.account)"}],
@@ -582,9 +590,8 @@ fn a_later_task_with_several_claims_is_named_unless_coschedule_allows_them() {
     let details = finding(&report, "template-runs")["details"].to_string();
     assert!(details.contains("compile") && details.contains("coschedule"), "{report}");
 
-    let coschedule = tenon_tekton::flags::Coschedule::Disabled;
-    let flags = FeatureFlags { coschedule, ..FeatureFlags::default() };
-    let sources = [Source { name: "task.yaml".to_owned(), text: TASK.into() }];
-    let start = StartCheck::new(&sources, &flags).check(&run, &[], Some("ci"));
-    assert!(matches!(start, super::Start::Accepted));
+    let flags = "{apiVersion: v1, kind: ConfigMap, data: {coschedule: disabled},
+        metadata: {name: feature-flags, namespace: tekton-pipelines}}";
+    let report = json_for(&[TASK, &template, flags]);
+    assert_eq!(names(&report["works"]), ["build", "ci"]);
 }
