@@ -95,15 +95,19 @@ pub fn follow(
     let finish = loop {
         // Only while there are no new events, the display is updated and the collected text is
         // written.
-        let mut next = source.next(Duration::ZERO)?;
-        if matches!(next, ReadResult::Idle) && wait {
+        let mut next = source.next(Duration::ZERO);
+        if matches!(next, Ok(ReadResult::Idle)) && wait {
             show.idle(&mut out);
             if !flush(output, &mut out)? {
                 return Ok(FollowResult::Closed);
             }
-            next = source.next(show.pace())?;
+            next = source.next(show.pace());
         }
-        match next {
+        if next.is_err() {
+            // A consumer continues after the error, so it needs all events before it.
+            flush(output, &mut out)?;
+        }
+        match next? {
             ReadResult::Event(stored) => {
                 let last = is_of_one && is_run_end(&stored);
                 show.event(&stored, filter, &mut out).map_err(|detail| Error::Record {
@@ -264,5 +268,34 @@ impl<T: Terminal> EventDisplay for Screen<T> {
             true => Duration::from_millis(100),
             false => Duration::from_secs(1),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixture::{event, stored};
+    use crate::json::JsonLineWriter;
+
+    /// Returns one event, and then fails.
+    struct FailingSource(Option<StoredEvent>);
+
+    impl Source for FailingSource {
+        fn next(&mut self, _: Duration) -> Result<ReadResult> {
+            let gone = || Error::Elsewhere("the next events are gone".into());
+            self.0.take().map(ReadResult::Event).ok_or_else(gone)
+        }
+
+        fn run(&self) -> String {
+            String::new()
+        }
+    }
+
+    #[test]
+    fn the_events_before_an_error_are_printed() {
+        let mut source = FailingSource(Some(stored(&event(Kind::TaskEnd, 7))));
+        let (mut writer, mut output) = (JsonLineWriter::new(), Vec::new());
+        assert!(follow(&mut source, &Filter::default(), &mut writer, &mut output, false).is_err());
+        assert!(output.starts_with(br#"{"kind":"task-end""#));
     }
 }
