@@ -1,7 +1,8 @@
 //! The JSON Schema of events, which is published as docs/events.schema.json.
 //!
 //! It is derived from [`Event`] and its comments. The keyword `x-kinds` lists the kinds of events in
-//! which a key can occur, with `*` as a wildcard. A key without it can occur in all events.
+//! which a key can occur, with `*` as a wildcard. A key without it can occur in all events. `allOf`
+//! lists the keys that each kind requires.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -10,7 +11,7 @@ use schemars::generate::SchemaSettings;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde_json::{Map, Value, json};
 
-use crate::{Event, RunId, Time};
+use crate::{Event, Kind, RunId, Time};
 
 /// Returns the JSON Schema (draft 2020-12) of a line of the event stream. It contains no references
 /// and no `$schema`, so an OpenAPI 3.1 document can include it unchanged.
@@ -24,9 +25,51 @@ pub fn event_schema() -> Value {
         keys.extend(output_keys());
     }
     simplify(&mut schema);
+    schema["allOf"] = kind_conditions(&schema["properties"]["kind"]["enum"]);
     schema["description"] = "An event of Tenon. New releases can add kinds and keys.".into();
     schema.sort_all_objects();
     schema
+}
+
+/// Returns a condition with the required keys for each of the `kinds`.
+fn kind_conditions(kinds: &Value) -> Value {
+    let condition = |name: &Value| {
+        let required = required_keys(serde_json::from_value(name.clone()).ok()?);
+        Some(json!({
+            "if": {"properties": {"kind": {"const": name}}, "required": ["kind"]},
+            "then": {"required": required},
+        }))
+    };
+    kinds.as_array().into_iter().flatten().filter_map(condition).collect()
+}
+
+/// Returns the keys that each event of a kind has besides `kind`, `time` and `seq`. Coordinators also
+/// serve the stored events of earlier releases, so a new key can never become required.
+fn required_keys(kind: Kind) -> Vec<&'static str> {
+    const NONE: &[&str] = &[];
+    const RUN: &[&str] = &["runSeq", "runId", "namespace", "traceId"];
+    const ATTEMPT: &[&str] = &["task", "taskRun", "attempt"];
+    let parts: [&[&str]; 3] = match kind {
+        Kind::RunStart => [RUN, NONE, NONE],
+        Kind::RunQueued => [RUN, NONE, &["reason", "message"]],
+        Kind::RunEnd => [RUN, NONE, &["status", "durationMs"]],
+        Kind::ResolverStart => [RUN, NONE, &["message"]],
+        Kind::ResolverEnd => [RUN, NONE, &["status", "message", "durationMs"]],
+        Kind::TaskQueued => [RUN, NONE, &["task"]],
+        Kind::TaskSkip => [RUN, NONE, &["task", "status", "reason"]],
+        Kind::TaskStart => [RUN, ATTEMPT, NONE],
+        Kind::TaskMessage => [RUN, NONE, &["task", "message"]],
+        Kind::TaskLost => [RUN, ATTEMPT, &["reason"]],
+        Kind::TaskRetry | Kind::TaskEnd => [RUN, ATTEMPT, &["status", "durationMs"]],
+        Kind::StepStart | Kind::SidecarStart => [RUN, ATTEMPT, &["step"]],
+        Kind::StepLog | Kind::SidecarLog => [RUN, ATTEMPT, &["step", "stream", "line"]],
+        Kind::StepEnd | Kind::SidecarEnd => [RUN, ATTEMPT, &["step", "status"]],
+        Kind::AgentUp | Kind::AgentReady | Kind::AgentNotReady => [NONE, NONE, &["agent"]],
+        Kind::AgentDown => [NONE, NONE, &["agent", "reason"]],
+        Kind::LeaderChange => [NONE, NONE, &["node", "term"]],
+        Kind::Error | Kind::Debug => [NONE, NONE, &["message"]],
+    };
+    parts.concat()
 }
 
 /// Returns the keys that the reporter adds to each line of [`Event::output`].

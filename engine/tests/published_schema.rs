@@ -77,6 +77,18 @@ fn describe_values(heading: &str, schema: &Value) -> Vec<String> {
     std::iter::once(format!("\n{heading}\n\n| value | meaning |\n|---|---|")).chain(rows).collect()
 }
 
+fn describe_required_keys(schema: &Value) -> Vec<String> {
+    let rows = schema["allOf"].as_array().unwrap().iter().map(|condition| {
+        let kind = condition["if"]["properties"]["kind"]["const"].as_str().unwrap();
+        format!("| `{kind}` | {} |", as_code(&condition["then"]["required"]))
+    });
+    let heading = format!(
+        "\n## Required keys\n\nEvery event has {}.\n\n| kind | further required keys |\n|---|---|",
+        as_code(&schema["required"])
+    );
+    std::iter::once(heading).chain(rows).collect()
+}
+
 #[test]
 fn the_published_schema_is_current() {
     let mut schema = event_schema();
@@ -89,14 +101,24 @@ fn the_published_schema_is_current() {
 fn the_reference_of_events_is_current() {
     let schema = event_schema();
     let kinds = describe_values("## Kinds", &schema["properties"]["kind"]);
-    let lines = [kinds, describe_keys("", &schema)].concat().join("\n");
+    let lines =
+        [kinds, describe_required_keys(&schema), describe_keys("", &schema)].concat().join("\n");
     assert_is_current("reference/event-keys.md", &format!("{INTRODUCTION}{lines}\n"));
 }
 
 #[test]
 fn tests_refuse_events_that_the_schema_does_not_describe() {
-    let valid = json!({"kind": "task-end", "time": "2026-01-02T03:04:05.678Z", "seq": 1});
+    let valid = json!({
+        "kind": "task-end", "time": "2026-01-02T03:04:05.678Z", "seq": 1, "runSeq": 1,
+        "runId": "01JD3ZQ2T9F8V6K4M1N7P5R3S0", "namespace": "default", "traceId": "0af7",
+        "task": "t", "taskRun": "r-t", "attempt": 1, "status": "failed", "durationMs": 5,
+    });
     assert_matches_schema(&valid);
+    for required in valid.as_object().unwrap().keys() {
+        let mut event = valid.clone();
+        event.as_object_mut().unwrap().remove(required);
+        assert!(find_schema_violation(&event).is_some(), "{required} is optional");
+    }
     for (key, value) in [
         ("kind", json!("task-party")),
         ("time", json!("yesterday")),

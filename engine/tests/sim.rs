@@ -183,7 +183,12 @@ impl Sim {
             let count = self.event_counts.entry(key).or_default();
             *count += 1;
             if *count <= MAX_CHECKED_SIMILAR_EVENTS {
-                assert_matches_schema(&serde_json::to_value(event).expect("an event is JSON"));
+                let mut json = serde_json::to_value(event).expect("an event is JSON");
+                if event.output.is_some() {
+                    // The reporter adds these keys to each line.
+                    (json["stream"], json["line"]) = ("stdout".into(), "".into());
+                }
+                assert_matches_schema(&json);
             }
         }
         self.events.extend(events);

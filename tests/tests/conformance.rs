@@ -15,6 +15,7 @@ use tenon_tekton::load::{Node, Source, Value as Yaml, load};
 use tenon_tests::Tenon;
 use tenon_tests::containers::Mode;
 use tenon_tests::docker::Daemon;
+use tenon_tests::event_schema::find_schema_violation;
 
 #[test]
 fn on_docker() {
@@ -219,6 +220,13 @@ fn check(case: &Case, tenon: &Tenon) -> Vec<String> {
         }),
         false => objects(&said.stdout),
     };
+    if !objects.is_empty() {
+        let events =
+            if has_log { said.events() } else { tenon.tenon(&["events"]).expect(0).events() };
+        faults.0.extend(events.iter().filter_map(|event| {
+            Some(format!("{event} violates the schema: {}", find_schema_violation(event)?))
+        }));
+    }
     if let Some(run) = objects.first() {
         faults.run(expect, run, &objects);
     } else if expect.get("status").is_some() {
