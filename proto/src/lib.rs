@@ -56,6 +56,9 @@ pub mod control {
     #[allow(clippy::all, reason = "generated")]
     pub mod v1 {
         include!(concat!(env!("OUT_DIR"), "/tenon.control.v1.rs"));
+
+        /// The response header with the sequence number after which an event stream starts.
+        pub const SINCE_HEADER: &str = "tenon-since";
     }
 }
 

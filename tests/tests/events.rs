@@ -2,6 +2,7 @@
 //! when it is read again.
 
 mod context;
+mod filters;
 
 use std::collections::BTreeMap;
 

@@ -4,32 +4,45 @@ use std::time::Duration;
 
 use serde_json::Value;
 use tenon_history::StoredEvent;
+use tenon_proto::control::v1::SubscribeRequest;
+use tenon_query::event_filter::EventFilter;
 use tenon_reporter::filter::Filter;
 use tenon_reporter::follow::EventDisplay;
 use tenon_reporter::json::JsonLineWriter;
 use tenon_reporter::pretty::{Paint, Style, pad, truncate};
 
-use crate::args::{EventsArgs, EventsOutput};
+use crate::args::{EventStart, EventsArgs, EventsOutput};
 use crate::exit::{Exit, Failure};
 use crate::logs::parse_kinds;
-use crate::runs::{EventQuery, EventRecipient, RunSource};
+use crate::runs::{RunEvents, RunSource};
 use crate::terminal;
 
 pub fn print_events(runs: &dyn RunSource, args: &EventsArgs) -> Result<Exit, Failure> {
-    let filter = Filter {
-        kinds: parse_kinds(&args.kind)?,
-        task: args.task.clone(),
-        step: args.step.clone(),
-        since: args.since,
-        packed_from: 0,
-    };
-    let query = EventQuery {
-        run: args.run.as_ref().map(|run| runs.find(run)).transpose()?,
-        namespace: args.namespace.clone().unwrap_or_default(),
-        filter,
+    parse_kinds(&args.kind)?;
+    let mut request = SubscribeRequest {
+        since: match args.since {
+            EventStart::After(seq) => seq,
+            EventStart::Now => 0,
+        },
+        since_now: args.since == EventStart::Now,
         follow: args.follow,
-        reader: EventRecipient::Program,
+        limit: args.limit,
+        run: String::new(),
+        namespace: args.namespace.clone().unwrap_or_default(),
+        kinds: args.kind.clone(),
+        tasks: args.task.clone(),
+        steps: args.step.clone(),
+        pipelines: args.pipeline.clone(),
+        repositories: args.repository.clone(),
+        labels: args.label.clone(),
+        statuses: args.status.clone(),
     };
+    // A cluster checks the namespace itself, and local runs ignore it.
+    let filters = SubscribeRequest { namespace: String::new(), ..request.clone() };
+    EventFilter::new(filters).map_err(|fault| Failure { exit: Exit::Usage, ..fault.into() })?;
+    if let Some(run) = &args.run {
+        request.run = runs.find(run)?.id;
+    }
     let mut show: Box<dyn EventDisplay> = match args.output {
         EventsOutput::Json => Box::new(JsonLineWriter::new()),
         EventsOutput::Pretty => {
@@ -37,8 +50,18 @@ pub fn print_events(runs: &dyn RunSource, args: &EventsArgs) -> Result<Exit, Fai
             Box::new(ShortLines { lines: JsonLineWriter::new(), style, columns })
         }
     };
-    runs.events(&query)?.show(&mut *show, &mut terminal::event_output())?;
+    let source = runs.subscribe(request)?;
+    let events = RunEvents { source, filter: Filter::default(), follow: args.follow };
+    events.show(&mut *show, &mut terminal::event_output()).map_err(name_since_flag)?;
     Ok(Exit::Success)
+}
+
+/// Adapts a coordinator's hint about the parameter `since` to the command line.
+fn name_since_flag(failure: Failure) -> Failure {
+    Failure {
+        hint: failure.hint.map(|hint| hint.replace("with since=", "with --since ")),
+        ..failure
+    }
 }
 
 /// Formats each event as one short line, which is cut at the width of the terminal.

@@ -8,6 +8,8 @@ use tenon_blobs::ChunkId;
 use tenon_engine::Time;
 use tenon_node::NodeOptions;
 use tenon_proto::agent::v1::coordinator_message::Message;
+use tenon_proto::control::v1::SubscribeRequest;
+use tenon_proto::control::v1::events_client::EventsClient;
 use tenon_replica::PersistPoints;
 use tenon_replica::command::Command;
 use tenon_replica::coordinator::ClockComparison;
@@ -63,6 +65,30 @@ async fn first_seq(node: &TestNode) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_consumer_learns_where_events_continue_even_if_none_is_left() {
+    let mut nodes = cluster_with(1, short_intervals).await;
+    let node = &nodes[0];
+    let run = cancelled(node).await;
+    let last = *node.get("/v1/events").await.seqs().last().unwrap();
+    assert_eq!(remove(node, &run, "").await.status, 200);
+    let is_empty = async || node.get("/v1/events").await.body.is_empty().then_some(());
+    wait_until("all events to be deleted", is_empty).await;
+
+    let gone = node.get("/v1/events?since=1").await;
+    assert_eq!(gone.fault(), (410, "gone/events".to_owned()));
+    assert_eq!(gone.json()["nextSince"], last);
+    let mut grpc = EventsClient::connect(node.url.clone()).await.unwrap();
+    let refusal = grpc.subscribe(SubscribeRequest { since: 1, ..Default::default() }).await;
+    assert_eq!(tenon_proto::status::from_status(&refusal.unwrap_err()).next_since, Some(last));
+    for since in [last.to_string(), "now".to_owned()] {
+        let rest = node.get(&format!("/v1/events?since={since}")).await;
+        assert!(rest.head.contains(&format!("tenon-since: {last}")), "{rest:?}");
+    }
+    drop(grpc);
+    stop(&mut nodes).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn old_runs_are_deleted_from_every_node() {
     let mut nodes = cluster_with(3, short_intervals).await;
     let leads = find_leader(&nodes).await;
@@ -114,6 +140,7 @@ async fn old_runs_are_deleted_from_every_node() {
         assert_eq!(rest.body, stream.body);
         let gone = node.get("/v1/events?since=1").await;
         assert_eq!(gone.fault(), (410, "gone/events".to_owned()));
+        assert_eq!(gone.json()["nextSince"], first - 1);
         for path in ["", "/events", "/objects", "/explain"] {
             let missing = node.get(&format!("/v1/runs/{}{path}", ended[0])).await;
             assert_eq!(missing.fault(), (404, "not-found/run".to_owned()), "{path}");

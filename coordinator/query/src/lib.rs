@@ -14,12 +14,14 @@
 #![forbid(unsafe_code)]
 
 pub mod comparison;
+pub mod event_filter;
 pub mod fields;
 pub mod filter;
 pub mod index;
 pub mod lines;
 pub mod page_token;
 mod run_documents;
+pub mod run_events;
 mod run_facts;
 mod run_pipeline;
 mod run_search;

@@ -144,6 +144,7 @@ impl std::str::FromStr for LogStart {
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
     tenon events --follow --since 4711 --server http://c1:7070\n  \
+    tenon events --follow --since now --repository shop --status failed\n  \
     tenon events latest --kind task-end,run-end\n  \
     tenon events 01J9 --task test -o pretty")]
 pub struct EventsArgs {
@@ -155,21 +156,44 @@ pub struct EventsArgs {
     #[arg(short, long)]
     pub follow: bool,
 
-    /// Print only events after the one with this sequence number (the field `seq` of an event)
-    #[arg(long, value_name = "SEQ", default_value_t = 0)]
-    pub since: u64,
+    /// Print only events after the one with this sequence number (the field `seq` of an event), or
+    /// with `now` only new events
+    #[arg(long, value_name = "SEQ", default_value = "0", value_parser = parse_event_start)]
+    pub since: EventStart,
+
+    /// Stop after this number of events
+    #[arg(long, value_name = "N")]
+    pub limit: Option<u64>,
 
     /// Print only events of this kind, e.g. task-end; separate several kinds with commas
     #[arg(long, value_name = "KIND", value_delimiter = ',')]
     pub kind: Vec<String>,
 
-    /// Print only events of this task
-    #[arg(long, value_name = "NAME")]
-    pub task: Option<String>,
+    /// Print only events whose own status is succeeded, failed, infrafailed, timeout, cancelled,
+    /// skipped or not-run; can be repeated
+    #[arg(long, value_name = "STATUS", value_delimiter = ',')]
+    pub status: Vec<String>,
 
-    /// Print only events of this step or sidecar
-    #[arg(long, value_name = "NAME")]
-    pub step: Option<String>,
+    /// Print only events of this task; can be repeated
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    pub task: Vec<String>,
+
+    /// Print only events of this step or sidecar; can be repeated
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    pub step: Vec<String>,
+
+    /// Print only events of runs with this `pipelineName`; can be repeated
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
+    pub pipeline: Vec<String>,
+
+    /// Print only events of runs of the repository with this name; can be repeated
+    #[arg(long, alias = "repo", value_name = "NAME", value_delimiter = ',')]
+    pub repository: Vec<String>,
+
+    /// Print only events of runs with these labels: KEY=VALUE, KEY!=VALUE, KEY or !KEY; if
+    /// repeated, all must match
+    #[arg(long, value_name = "SELECTOR")]
+    pub label: Vec<String>,
 
     /// Print only events of runs in this namespace; ignored without --server
     #[arg(long, value_name = "NAME")]
@@ -178,6 +202,23 @@ pub struct EventsArgs {
     /// What to print for each event: the complete JSON object (json), or a short line (pretty)
     #[arg(short, long, value_enum, default_value = "json", value_name = "FORMAT")]
     pub output: EventsOutput,
+}
+
+/// The position at which `tenon events` starts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EventStart {
+    /// After the event with this sequence number.
+    After(u64),
+    /// After the newest existing event.
+    Now,
+}
+
+fn parse_event_start(text: &str) -> Result<EventStart, &'static str> {
+    if text == "now" {
+        return Ok(EventStart::Now);
+    }
+    let advice = "specify the seq of an event, 0 for the oldest event, or now";
+    text.parse().map(EventStart::After).map_err(|_| advice)
 }
 
 /// The format in which events are printed.

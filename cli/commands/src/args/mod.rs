@@ -85,7 +85,7 @@ pub use kube::KubeArgs;
 pub use listener_cluster::{ListenerPermissionsArgs, ListenersDeliveriesArgs, ListenersListArgs};
 pub use listener_try::ListenersTryArgs;
 pub use listeners::{ListenersArgs, ListenersCommand};
-pub use logs::{EventsArgs, EventsOutput, LogStart, LogsArgs};
+pub use logs::{EventStart, EventsArgs, EventsOutput, LogStart, LogsArgs};
 pub use orgs::{OrgsArgs, OrgsCommand, OrgsRemoveArgs, OrgsSettings};
 pub use people::{LoginArgs, LogoutArgs, PeopleArgs, PeopleCommand, TestRulesArgs};
 pub use policy::PolicyArgs;

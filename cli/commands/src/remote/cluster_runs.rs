@@ -15,6 +15,7 @@ use tenon_proto::control::v1::{
     SubscribeRequest, TestRetentionRequest, UnpinRunRequest, WorkspaceSource,
 };
 use tenon_reporter::filter::Filter;
+use tenon_reporter::follow::Source;
 use tenon_reporter::pretty::format_size;
 use tenon_tekton::snapshots::directory_claim;
 use tokio::runtime::Runtime;
@@ -119,10 +120,10 @@ fn subscribe_request(wanted: &EventQuery) -> SubscribeRequest {
         run: wanted.run.as_ref().map(|run| run.id.clone()).unwrap_or_default(),
         since: wanted.filter.since,
         follow: wanted.follow,
-        namespace: wanted.namespace.clone(),
         kinds: wanted.filter.kinds.iter().map(json_name).collect(),
         tasks: wanted.filter.task.iter().cloned().collect(),
         steps: wanted.filter.step.iter().cloned().collect(),
+        ..SubscribeRequest::default()
     }
 }
 
@@ -174,6 +175,11 @@ impl RunSource for ClusterRuns {
         };
         // The cluster has already applied the filter.
         Ok(RunEvents { source: Box::new(source), filter: Filter::default(), follow })
+    }
+
+    fn subscribe(&self, request: SubscribeRequest) -> Result<Box<dyn Source>, Failure> {
+        let _within = self.runtime.enter();
+        Ok(Box::new(EventStream::open(&self.remote.client, vec![request], true)))
     }
 
     fn limit_to_last(&self, query: &mut EventQuery, lines: u64) -> Result<(), Failure> {

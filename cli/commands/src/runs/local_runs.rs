@@ -12,16 +12,18 @@ use tenon_history::{PrunePolicy, PrunedRun, RunFile, RunStatus, Store};
 use tenon_intake::COPIED;
 use tenon_proto::control::v1::{
     ListRunsRequest, LogMarks, LogMarksRequest, LogPage, ReadLogRequest, Run, RunWorkspace,
-    SearchLogsRequest, SearchLogsResponse,
+    SearchLogsRequest, SearchLogsResponse, SubscribeRequest,
 };
 use tenon_query::runs::{RunQuery, check_filter_cost};
 use tenon_query::{Filter, FilterResult, Index, RunFacts};
 use tenon_replica::history::object_to_json;
+use tenon_reporter::follow::Source;
 use tenon_reporter::tail;
 use tenon_tekton::pod::DIRECTORY_DRIVER;
 use tenon_tekton::v1::{PipelineSpec, WorkspaceBinding};
 
 use super::approval::ApprovalDecision;
+use super::local_events::LocalEvents;
 use super::local_logs::LocalLogs;
 use super::rerun::{self, StoredRequest};
 use super::{
@@ -202,6 +204,12 @@ impl RunSource for LocalRuns {
         };
         let source = Box::new(self.store.reader(run)?);
         Ok(RunEvents { source, filter: query.filter.clone(), follow: query.follow })
+    }
+
+    fn subscribe(&self, request: SubscribeRequest) -> Result<Box<dyn Source>, Failure> {
+        let run = if request.run.is_empty() { "latest" } else { &request.run };
+        let reader = self.store.reader(find_run(&self.store, run)?.id)?;
+        Ok(Box::new(LocalEvents::new(reader, request)?))
     }
 
     fn limit_to_last(&self, query: &mut EventQuery, lines: u64) -> Result<(), Failure> {

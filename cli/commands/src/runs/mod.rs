@@ -12,6 +12,7 @@ mod explain;
 mod files;
 mod kept_attempts;
 mod list;
+mod local_events;
 mod local_logs;
 mod local_runs;
 mod removal;
@@ -89,6 +90,10 @@ pub trait RunSource {
 
     /// Returns the stored events of a run that match a query.
     fn events(&self, query: &EventQuery) -> Result<RunEvents, Failure>;
+
+    /// Returns the JSON lines that a request of the event stream selects. Without a run, these are
+    /// the events of a whole cluster, or of the latest local run.
+    fn subscribe(&self, request: SubscribeRequest) -> Result<Box<dyn Source>, Failure>;
 
     /// Restricts a query to start at the last `lines` existing lines, like `tail`. Lines added
     /// later are still included.
@@ -170,8 +175,6 @@ pub struct EventQuery {
     /// The run whose events are read. `None` means all runs on a cluster, or the latest run
     /// locally.
     pub run: Option<Run>,
-    /// The namespace of the runs whose events are read. Only clusters have namespaces.
-    pub namespace: String,
     pub filter: Filter,
     pub follow: bool,
     pub reader: EventRecipient,

@@ -5,6 +5,7 @@ mod abuse;
 mod anonymous;
 mod browsers;
 mod clients;
+mod event_filters;
 mod grants;
 mod http;
 mod kubernetes;

@@ -57,7 +57,7 @@ impl Shop {
         self.secured.send(&self.secured.callers[&client], "POST", path, &body).await.1
     }
 
-    async fn start_run(&self, repository: &str) -> String {
+    pub async fn start_run(&self, repository: &str) -> String {
         let path = format!("/v1/repositories/{repository}/runs");
         let run = self.post('S', &path, json!({"gitRef": "v1"})).await;
         run["id"].as_str().unwrap_or_else(|| panic!("{run}")).to_owned()

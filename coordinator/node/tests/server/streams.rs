@@ -246,7 +246,7 @@ async fn channel(server: &Server) -> Channel {
     Channel::from_shared(address).unwrap().connect().await.unwrap()
 }
 
-async fn subscribe(
+pub(super) async fn subscribe(
     server: &Server,
     request: SubscribeRequest,
 ) -> Result<tonic::Streaming<EventBatch>, tonic::Status> {
@@ -254,7 +254,9 @@ async fn subscribe(
     client.subscribe(request).await.map(tonic::Response::into_inner)
 }
 
-async fn next(stream: &mut tonic::Streaming<EventBatch>) -> Option<Result<EventBatch, String>> {
+pub(super) async fn next(
+    stream: &mut tonic::Streaming<EventBatch>,
+) -> Option<Result<EventBatch, String>> {
     let next = tokio::time::timeout(TEST_TIMEOUT, stream.next())
         .await
         .expect("timeout while waiting for an event");
@@ -326,7 +328,7 @@ async fn an_idle_json_stream_sends_heartbeats_only_on_request() {
 }
 
 /// Reads from a connection until `text` has arrived `count` times, and returns everything.
-async fn read_until(stream: &mut TcpStream, text: &str, count: usize) -> String {
+pub(super) async fn read_until(stream: &mut TcpStream, text: &str, count: usize) -> String {
     let mut received = Vec::new();
     while String::from_utf8_lossy(&received).matches(text).count() < count {
         let read = tokio::time::timeout(TEST_TIMEOUT, stream.read_buf(&mut received)).await;

@@ -37,13 +37,15 @@ impl LineBatch {
         let text = self.text.split_to(cut);
         let last_seq = match self.text.is_empty() {
             true => self.last_seq,
-            false => {
-                let last = end(&text[..text.len() - 1]).map_or(0, |end| end + 1);
-                parse_seq(&text[last..]).unwrap_or_default()
-            }
+            false => seq_of_last_line(&text),
         };
         Some(LineBatch { text, last_seq })
     }
+}
+
+/// Returns the sequence number of the last event in a text with complete lines.
+pub fn seq_of_last_line(text: &[u8]) -> u64 {
+    text.rsplit(|byte| *byte == b'\n').nth(1).and_then(parse_seq).unwrap_or_default()
 }
 
 /// Extracts the sequence number from an event's JSON text. Relies on `seq` always being the third

@@ -30,7 +30,14 @@ pub trait EventBuffer: Default + Send + 'static {
 
     /// Adds the event with the sequence number `seq`, omitting its first `skipped` lines of output.
     /// Also omits the lines that do not fit, because short lines grow a lot when they are formatted.
-    fn push(&mut self, event: &StoredEvent, seq: u64, skipped: u64) -> Result<AddedPart>;
+    /// Adds at most `limit` lines.
+    fn push(
+        &mut self,
+        event: &StoredEvent,
+        seq: u64,
+        skipped: u64,
+        limit: usize,
+    ) -> Result<AddedPart>;
 
     /// Returns the approximate size of the collected events in bytes, or 0 if there are none.
     fn size(&self) -> usize;
@@ -52,12 +59,24 @@ pub struct JsonLines {
 impl EventBuffer for JsonLines {
     type Batch = LineBatch;
 
-    fn push(&mut self, event: &StoredEvent, seq: u64, skipped: u64) -> Result<AddedPart> {
+    fn push(
+        &mut self,
+        event: &StoredEvent,
+        seq: u64,
+        skipped: u64,
+        limit: usize,
+    ) -> Result<AddedPart> {
         let (before, since) = (self.text.len(), (seq + skipped).saturating_sub(1));
         let written = self.writer.write_part(event, since, &mut self.text, BATCH_BYTES);
-        let is_last = written.map_err(Fault::internal)?;
-        let numbers = self.text[before..].iter().filter(|byte| **byte == b'\n').count() as u64;
-        Ok(AddedPart { numbers, is_last })
+        let is_complete = written.map_err(Fault::internal)?;
+        let added = &self.text[before..];
+        let lines = added.iter().filter(|byte| **byte == b'\n').count();
+        if lines > limit {
+            let kept = added.split_inclusive(|byte| *byte == b'\n').take(limit);
+            let end = before + kept.map(<[u8]>::len).sum::<usize>();
+            self.text.truncate(end);
+        }
+        Ok(AddedPart { numbers: lines.min(limit) as u64, is_last: is_complete && lines <= limit })
     }
 
     fn size(&self) -> usize {
@@ -109,11 +128,17 @@ pub struct DecodedEvents {
 impl EventBuffer for DecodedEvents {
     type Batch = Vec<DecodedEvent>;
 
-    fn push(&mut self, event: &StoredEvent, _: u64, skipped: u64) -> Result<AddedPart> {
+    fn push(
+        &mut self,
+        event: &StoredEvent,
+        _: u64,
+        skipped: u64,
+        limit: usize,
+    ) -> Result<AddedPart> {
         let decoded = DecodedEvent::new(event)?;
         let total = decoded.positions.end;
         let start = usize::try_from(skipped).unwrap_or(total).min(total);
-        let end = total.min(start + BATCH_BYTES / LINE_OVERHEAD_BYTES);
+        let end = total.min(start + limit.min(BATCH_BYTES / LINE_OVERHEAD_BYTES));
         if start < end {
             let text_bytes = decoded.output.as_ref().map_or(0, |output| output.text().len());
             self.size += event.header().len() + text_bytes + (end - start) * LINE_OVERHEAD_BYTES;
@@ -152,7 +177,7 @@ mod tests {
         let stored = StoredEvent::new(tenon_history::encode(&event)).unwrap();
         let (mut buffer, mut batches, mut skipped) = (B::default(), Vec::new(), 0);
         while skipped < LINES {
-            let added = buffer.push(&stored, 1, skipped).unwrap();
+            let added = buffer.push(&stored, 1, skipped, usize::MAX).unwrap();
             skipped += added.numbers;
             assert_eq!(added.is_last, skipped == LINES);
             assert!(buffer.size() < 2 * BATCH_BYTES);

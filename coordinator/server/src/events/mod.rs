@@ -1,9 +1,12 @@
 //! Reads the event stream for clients.
 
 pub(crate) mod batch;
+pub(crate) mod client_stream;
 pub(crate) mod event_buffer;
-pub mod event_filter;
 pub mod record_selector;
+mod run_start;
 pub(crate) mod stream_limits;
 pub(crate) mod subscribe;
 pub(crate) mod subscription;
+
+pub use tenon_query::event_filter;

@@ -10,9 +10,11 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use tenon_engine::RunId;
 use tenon_fault::{Fault, Result, codes};
 use tenon_history::{self as history, StoredEvent};
 use tenon_node::{Handle, Readiness};
+use tenon_query::run_events::{RunMatcher, Selection};
 use tenon_service::{EventSource, blocking, format_piece, in_stream_turn};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -22,6 +24,7 @@ use super::batch::LineBatch;
 use super::event_buffer::{EventBuffer, JsonLines};
 use super::event_filter::{EventFilter, EventHeader};
 use super::record_selector::{BATCH_BYTES, RecordSelector, read_records};
+use super::run_start::find_run_keys;
 use super::stream_limits::CountedStream;
 
 /// Maximum number of ranges of the event log that are read at once.
@@ -64,6 +67,8 @@ pub struct Subscription<B = JsonLines> {
     timeouts: StreamTimeouts,
     /// Shared with the threads of the current turn. Only one side uses it at a time.
     cursor: Arc<Mutex<Cursor<B>>>,
+    /// See [`Subscription::seq`]. The cursor is ahead of it while it holds events.
+    seq: u64,
     /// The time at which the last batch was returned, if more data was waiting then. Used to detect
     /// slow clients.
     last_returned_at: Option<Instant>,
@@ -88,6 +93,12 @@ struct Cursor<B> {
     /// `next`. Empty if the stream is not limited to one run.
     ranges: VecDeque<(u64, u64)>,
     selector: RecordSelector,
+    matcher: RunMatcher,
+    /// The run of the record `next`, if the matcher needs its start. The next read searches for it,
+    /// because formatting must not lock the index of runs.
+    unknown_run: Option<RunId>,
+    /// The number of events that the filter's limit still allows.
+    remaining: u64,
     seq: u64,
     has_ended: bool,
     /// Events that are ready for the client, but were not returned yet.
@@ -117,26 +128,32 @@ impl<B: EventBuffer> Subscription<B> {
     ) -> Result<Self> {
         let source = node.events();
         let visible = source.visible();
-        let next = {
-            let (node, source, since, run) =
-                (node.clone(), source.clone(), filter.since, filter.run);
-            blocking(move || {
-                if let Some(run) = run {
-                    node.get_run(run)?.ok_or_else(|| Fault::no_such_run(run))?;
+        let (since, run) = (filter.since, filter.run);
+        let locate = || {
+            let node = node.clone();
+            blocking(move || locate_start(&node, since, run))
+        };
+        let next = match locate().await {
+            Err(fault) if is_open_gap(&fault) => {
+                let last_assigned = last_assigned_seq(&node).await?;
+                match locate().await {
+                    // The client has seen all events before they were deleted.
+                    Err(fault) if is_open_gap(&fault) && since >= last_assigned => {
+                        source.first_index()
+                    }
+                    next => next.map_err(|fault| close_gap(fault, Some(last_assigned)))?,
                 }
-                let next = find_start(&source, since)?;
-                if run.is_none() && since > 0 {
-                    check_next_event(&source, since, next)?;
-                }
-                Ok(next)
-            })
-            .await?
+            }
+            next => next?,
         };
         let cursor = Cursor {
             node: node.clone(),
             source,
             run: filter.run.map(|run| run.to_string()).unwrap_or_default(),
             seq: filter.since,
+            remaining: filter.limit.unwrap_or(u64::MAX),
+            matcher: RunMatcher::default(),
+            unknown_run: None,
             filter,
             next,
             ranges: VecDeque::new(),
@@ -149,6 +166,7 @@ impl<B: EventBuffer> Subscription<B> {
             visible,
             shutdown,
             timeouts,
+            seq: cursor.seq,
             cursor: Arc::new(Mutex::new(cursor)),
             last_returned_at: None,
             not_ready_since: None,
@@ -156,10 +174,10 @@ impl<B: EventBuffer> Subscription<B> {
         })
     }
 
-    /// Returns the `seq` of the last event that was examined. Events up to this number were
-    /// returned or did not match the filter.
+    /// Returns a position up to which all events were returned or did not match the filter. It
+    /// stays valid after an error.
     pub fn seq(&self) -> u64 {
-        lock(&self.cursor).seq
+        self.seq
     }
 
     /// Returns the next events. If the filter asks for new events, waits until some arrive. Must
@@ -173,7 +191,7 @@ impl<B: EventBuffer> Subscription<B> {
         &mut self,
         convert: impl FnOnce(B::Batch) -> T + Clone + Send + Sync + 'static,
     ) -> Result<StreamItem<T>> {
-        self.next_before(Instant::now() + self.timeouts.idle_interval, convert).await
+        self.next_before(Some(Instant::now() + self.timeouts.idle_interval), convert).await
     }
 
     /// Like [`Subscription::next_with`], but returns [`StreamItem::Idle`] instead of waiting for new
@@ -182,12 +200,13 @@ impl<B: EventBuffer> Subscription<B> {
         &mut self,
         convert: impl FnOnce(B::Batch) -> T + Clone + Send + Sync + 'static,
     ) -> Result<StreamItem<T>> {
-        self.next_before(Instant::now(), convert).await
+        self.next_before(None, convert).await
     }
 
+    /// Returns [`StreamItem::Idle`] at the time `idle_at`, or without it, after all existing events.
     async fn next_before<T: Send + 'static>(
         &mut self,
-        idle_at: Instant,
+        idle_at: Option<Instant>,
         convert: impl FnOnce(B::Batch) -> T + Clone + Send + Sync + 'static,
     ) -> Result<StreamItem<T>> {
         if let Some(taken) = self.last_returned_at.take()
@@ -198,14 +217,23 @@ impl<B: EventBuffer> Subscription<B> {
         if self.shutdown.is_cancelled() {
             return Err(stopping_error());
         }
+        let mut last_assigned = None;
         while !lock(&self.cursor).is_finished() {
             let visible = *self.visible.borrow_and_update();
             let progress = if lock(&self.cursor).only_awaits_records(visible) {
                 Progress::CaughtUp
             } else {
                 let turn = in_stream_turn(advance(self.cursor.clone(), visible, convert.clone()));
-                self.shutdown.run_until_cancelled(turn).await.ok_or_else(stopping_error)??
+                match self.shutdown.run_until_cancelled(turn).await.ok_or_else(stopping_error)? {
+                    Err(fault) if is_open_gap(&fault) && last_assigned.is_none() => {
+                        last_assigned = Some(last_assigned_seq(&self.node).await?);
+                        continue;
+                    }
+                    Err(fault) => return Err(close_gap(fault, last_assigned)),
+                    Ok(progress) => progress,
+                }
             };
+            self.seq = lock(&self.cursor).returned_seq().unwrap_or(self.seq);
             match progress {
                 Progress::Batch(batch) => {
                     let cursor = lock(&self.cursor);
@@ -214,14 +242,16 @@ impl<B: EventBuffer> Subscription<B> {
                     }
                     return Ok(StreamItem::Batch(batch));
                 }
-                Progress::Skipped => {}
-                Progress::CaughtUp if lock(&self.cursor).has_ended => {}
-                // This is checked here, because events that do not match the filter must not delay
-                // the idle signal.
-                Progress::CaughtUp if Instant::now() >= idle_at => {
-                    return Ok(StreamItem::Idle(self.seq()));
+                _ if lock(&self.cursor).has_ended => {}
+                // Events that do not match the filter must not delay the idle signal.
+                _ if idle_at.is_some_and(|idle_at| Instant::now() >= idle_at) => {
+                    return Ok(StreamItem::Idle(self.seq));
                 }
-                Progress::CaughtUp => self.wait(idle_at).await?,
+                Progress::Skipped => {}
+                Progress::CaughtUp => match idle_at {
+                    Some(idle_at) => self.wait(idle_at).await?,
+                    None => return Ok(StreamItem::Idle(self.seq)),
+                },
             }
         }
         Ok(StreamItem::End)
@@ -297,6 +327,11 @@ impl<B: EventBuffer> Cursor<B> {
         self.has_ended && self.buffer.size() == 0
     }
 
+    /// Returns the position, unless events before it are still in the buffer.
+    fn returned_seq(&self) -> Option<u64> {
+        (self.buffer.size() == 0).then_some(self.seq)
+    }
+
     /// Returns whether the stream can neither continue nor end before a record follows the index
     /// `visible`.
     fn only_awaits_records(&self, visible: u64) -> bool {
@@ -313,6 +348,10 @@ impl<B: EventBuffer> Cursor<B> {
         if self.buffer.size() > 0 {
             return Ok(Some(Vec::new()));
         }
+        if let Some(run) = self.unknown_run.take() {
+            let keys = find_run_keys(&self.node, run, self.next)?;
+            self.matcher.remember(&self.filter, run, keys.as_ref());
+        }
         let ranges = self.next_ranges(visible)?;
         let Some((first, _)) = ranges.first() else {
             self.next = self.next.max(visible + 1);
@@ -328,13 +367,21 @@ impl<B: EventBuffer> Cursor<B> {
         };
         match records.first() {
             Some((index, _)) if index == first => Ok(Some(records)),
-            _ => Err(events_deleted_error(self.seq, self.source.seq_before_oldest()?)),
+            _ => {
+                let oldest = self.source.first_index();
+                let gone = events_deleted_error(self.seq, self.source.seq_before_oldest()?);
+                if *first >= oldest || self.filter.run.is_some() || !self.may_skip(&gone) {
+                    return Err(gone);
+                }
+                self.next = oldest;
+                Ok(Some(Vec::new()))
+            }
         }
     }
 
-    /// Returns whether the stream continues after records that the archive has lost. It does if the
-    /// client's position is already after them, or if the client has asked for the cluster's oldest
-    /// existing event.
+    /// Returns whether the stream continues after deleted or lost records. It does if the client's
+    /// position is already after them, or if the client has asked for the cluster's oldest existing
+    /// event.
     fn may_skip(&self, gone: &Fault) -> bool {
         let starts_at_oldest = self.seq == 0 && self.filter.run.is_none();
         starts_at_oldest || gone.0.next_since.is_some_and(|last_lost| last_lost <= self.seq)
@@ -368,7 +415,7 @@ impl<B: EventBuffer> Cursor<B> {
             }
             self.process_record(index, &record)?;
             // Compressed output can be many times larger after decompression.
-            if self.has_ended || self.buffer.size() >= BATCH_BYTES {
+            if self.has_ended || self.unknown_run.is_some() || self.buffer.size() >= BATCH_BYTES {
                 break;
             }
         }
@@ -385,13 +432,29 @@ impl<B: EventBuffer> Cursor<B> {
         self.has_ended = self.filter.run.is_some() && head.kind == "run-end";
         let since = self.seq;
         let packed = 4 + header.len() < record.len();
-        if !self.filter.matches(&head) || !packed && head.seq <= since {
-            self.seq = self.seq.max(head.seq);
-            return Ok(());
+        let selection = if packed || head.seq > since {
+            self.matcher.select(&self.filter, &head, header)?
+        } else {
+            Selection::Excluded
+        };
+        match selection {
+            Selection::Included => {}
+            Selection::Excluded => {
+                self.seq = self.seq.max(head.seq);
+                return Ok(());
+            }
+            Selection::NeedsStart(run) => {
+                self.unknown_run = Some(run);
+                self.next = index;
+                return Ok(());
+            }
         }
         let stored = StoredEvent::new(record.to_vec()).map_err(Fault::internal)?;
         let first = head.seq.max(since + 1);
-        let added = self.buffer.push(&stored, head.seq, first - head.seq)?;
+        let limit = usize::try_from(self.remaining).unwrap_or(usize::MAX);
+        let added = self.buffer.push(&stored, head.seq, first - head.seq, limit)?;
+        self.remaining -= added.numbers;
+        self.has_ended |= self.remaining == 0;
         self.seq = self.seq.max((first + added.numbers).saturating_sub(1));
         if !added.is_last {
             // The buffer is full. The next batch reads the record again.
@@ -427,6 +490,23 @@ fn events_deleted_error(since: u64, last_deleted: Option<u64>) -> Fault {
     Fault::events_gone(format!("some events after seq {since} were deleted"), last_deleted)
 }
 
+/// Returns whether an error reports missing events that no existing event follows.
+fn is_open_gap(fault: &Fault) -> bool {
+    fault.code() == codes::GONE_EVENTS && fault.0.next_since.is_none()
+}
+
+/// Lets the events continue after `last_assigned` if no existing event follows a gap. This number
+/// must have been read before the error occurred, or it could skip new events.
+fn close_gap(fault: Fault, last_assigned: Option<u64>) -> Fault {
+    if is_open_gap(&fault) { Fault::events_gone(fault.0.message, last_assigned) } else { fault }
+}
+
+/// Returns the highest `seq` that this coordinator has assigned, even if that event was deleted.
+pub async fn last_assigned_seq(node: &Handle) -> Result<u64> {
+    let last = node.query(|coordinator| coordinator.replica().meta().next_seq - 1).await;
+    last.ok_or_else(stopping_error)
+}
+
 /// Returns the `seq` of the newest event, or 0 if there are no events. Blocks the thread.
 pub fn newest_seq(source: &EventSource) -> Result<u64> {
     let mut at = *source.visible().borrow();
@@ -449,6 +529,19 @@ fn last_seq_of(record: &[u8]) -> Result<Option<u64>> {
     let head: EventHeader<'_> = serde_json::from_slice(header).map_err(Fault::internal)?;
     let stored = StoredEvent::new(record.to_vec()).map_err(Fault::internal)?;
     Ok(Some(head.seq + stored.numbers().map_err(Fault::internal)?.max(1) - 1))
+}
+
+/// Checks that a stream can start, and returns the index of its first record. Blocks the thread.
+fn locate_start(node: &Handle, since: u64, run: Option<RunId>) -> Result<u64> {
+    if let Some(run) = run {
+        node.get_run(run)?.ok_or_else(|| Fault::no_such_run(run))?;
+    }
+    let source = node.events();
+    let next = find_start(&source, since)?;
+    if run.is_none() && since > 0 {
+        check_next_event(&source, since, next)?;
+    }
+    Ok(next)
 }
 
 /// Fails if the archive has lost the first event after `since`, so that the client gets an error
@@ -482,8 +575,8 @@ fn find_start(source: &EventSource, since: u64) -> Result<u64> {
         return Ok(next);
     }
     match source.seq_before_oldest()? {
-        Some(last) if last > since => Err(events_deleted_error(since, Some(last))),
-        _ => Ok(next),
+        Some(last) if last <= since => Ok(next),
+        last => Err(events_deleted_error(since, last)),
     }
 }
 

@@ -2,11 +2,12 @@
 
 use futures_util::stream;
 use tenon_proto::control::v1::events_server::Events;
-use tenon_proto::control::v1::{EventBatch, SubscribeRequest};
+use tenon_proto::control::v1::{EventBatch, SINCE_HEADER, SubscribeRequest};
 use tonic::{Request, Response, Status};
 
 use super::{ResponseStream, Service, request_context};
 use crate::events::batch::LineBatch;
+use crate::events::client_stream::ClientStream;
 use crate::events::event_buffer::JsonLines;
 use crate::events::subscription::StreamItem;
 use crate::fault::to_status;
@@ -24,21 +25,28 @@ impl Events for Service {
             "" => context.caller.add_audit_detail("all runs"),
             run => context.caller.add_audit_detail(format!("run {run}")),
         }
+        let starts_now = request.get_ref().since_now;
         let open = self.api.subscribe::<JsonLines>(request.into_inner(), &context);
         let subscription = self.with_metrics("subscribe", open).await?;
-        let batches = stream::unfold(Some(subscription), |subscription| async {
-            let mut subscription = subscription?;
-            match subscription.next_with(|batch| batch_message(&batch)).await {
-                Ok(StreamItem::Batch(message)) => Some((Ok(message), Some(subscription))),
+        let events = ClientStream::new(subscription, starts_now, |batch| {
+            (batch_message(&batch), batch.last_seq)
+        });
+        let since = events.seq();
+        let batches = stream::unfold(Some(events), |events| async {
+            let mut events = events?;
+            match events.next().await {
+                Ok(StreamItem::Batch(message)) => Some((Ok(message), Some(events))),
                 Ok(StreamItem::Idle(last_seq)) => {
-                    let alive = EventBatch { lines: Vec::new(), last_seq };
-                    Some((Ok(alive), Some(subscription)))
+                    let position = EventBatch { lines: Vec::new(), last_seq };
+                    Some((Ok(position), Some(events)))
                 }
                 Ok(StreamItem::End) => None,
                 Err(fault) => Some((Err(to_status(fault)), None)),
             }
         });
-        Ok(Response::new(Box::pin(batches)))
+        let mut response = Response::<Self::SubscribeStream>::new(Box::pin(batches));
+        response.metadata_mut().insert(SINCE_HEADER, since.into());
+        Ok(response)
     }
 }
 

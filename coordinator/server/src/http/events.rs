@@ -7,12 +7,14 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures_util::stream;
 use tenon_fault::{Fault, Result, codes};
-use tenon_proto::control::v1::SubscribeRequest;
+use tenon_proto::control::v1::{SINCE_HEADER, SubscribeRequest};
 
+use super::parameters::Parameters;
 use super::{ApiCall, content};
 use crate::access::StreamErrorFormat;
-use crate::events::batch::{LineBatch, parse_seq};
-use crate::events::subscription::{StreamItem, Subscription};
+use crate::events::batch::{LineBatch, parse_seq, seq_of_last_line};
+use crate::events::client_stream::{ClientStream, Encode};
+use crate::events::subscription::StreamItem;
 
 /// The format in which a client gets an event stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,10 +24,14 @@ enum Format {
 }
 
 impl Format {
-    fn encode(self, batch: LineBatch) -> Bytes {
+    fn encoder(self) -> Encode<Bytes> {
         match self {
-            Format::Ndjson => batch.text,
-            Format::Sse => to_server_sent_events(&batch.text),
+            Format::Ndjson => {
+                |batch: LineBatch| (batch.text.clone(), seq_of_last_line(&batch.text))
+            }
+            Format::Sse => |batch: LineBatch| {
+                (to_server_sent_events(&batch.text), seq_of_last_line(&batch.text))
+            },
         }
     }
 }
@@ -44,29 +50,35 @@ async fn stream_events(mut call: ApiCall, run: String) -> Result<Response> {
     let format = format(&mut call)?;
     let last_id = last_event_id(&call)?;
     let query = &mut call.query;
+    let since = parse_since(query)?;
+    // When a browser reconnects to a stream of Server-Sent Events, it repeats the same URL. The
+    // header contains the last position that it has received.
+    let since = last_id.or(since);
     let request = SubscribeRequest {
-        // When a browser reconnects to a stream of Server-Sent Events, it repeats the same URL. The
-        // header contains the last event that it has received.
-        since: last_id.or(query.number("since")?).unwrap_or_default(),
+        since: since.unwrap_or_default(),
+        since_now: since.is_none(),
         follow: query.flag("follow")?.unwrap_or(format == Format::Sse),
+        limit: query.number("limit")?,
         run,
         namespace: query.text("namespace")?,
         kinds: query.list("kind"),
         tasks: query.list("task"),
         steps: query.list("step"),
+        pipelines: split_values(query, "pipeline"),
+        repositories: split_values(query, "repository"),
+        labels: query.all("label"),
+        statuses: split_values(query, "status"),
     };
     let sends_heartbeats = query.flag("heartbeat")?.unwrap_or(false);
     let may_be_over = !request.follow || !request.run.is_empty();
-    let mut subscription: Subscription = call.api.subscribe(request, &call.context).await?;
-    let mut first = None;
-    if last_id.is_some() && format == Format::Sse && may_be_over {
-        first = Some(subscription.next_available(move |batch| format.encode(batch)).await?);
-        if first == Some(StreamItem::End) {
-            // Status 204 is the only response that stops a browser from reconnecting.
-            return Ok(StatusCode::NO_CONTENT.into_response());
-        }
+    let subscription = call.api.subscribe(request, &call.context).await?;
+    let mut events = ClientStream::new(subscription, since.is_none(), format.encoder());
+    let start = events.seq();
+    if last_id.is_some() && format == Format::Sse && may_be_over && events.is_empty().await? {
+        // Status 204 is the only response that stops a browser from reconnecting.
+        return Ok(StatusCode::NO_CONTENT.into_response());
     }
-    let body = Body::from_stream(encode_stream(subscription, first, format, sends_heartbeats));
+    let body = Body::from_stream(encode_stream(events, format, sends_heartbeats));
     let mut response = match format {
         Format::Ndjson => content("application/x-ndjson", body),
         Format::Sse => content("text/event-stream", body),
@@ -77,7 +89,28 @@ async fn stream_events(mut call: ApiCall, run: String) -> Result<Response> {
     });
     // Tells proxies such as nginx not to buffer the stream.
     response.headers_mut().insert("x-accel-buffering", header::HeaderValue::from_static("no"));
+    response.headers_mut().insert(SINCE_HEADER, start.into());
     Ok(response)
+}
+
+/// Returns the position in the parameter `since`, or `None` for `now`.
+fn parse_since(query: &mut Parameters) -> Result<Option<u64>> {
+    match query.optional("since")?.as_deref() {
+        None => Ok(Some(0)),
+        Some("now") => Ok(None),
+        Some(text) => text.parse().map(Some).map_err(|_| {
+            let message = format!("invalid value {text:?} of the query parameter since");
+            Fault::new(codes::INVALID_PARAMETER, message)
+                .hint("use the seq of an event, 0 for the oldest event, or now")
+                .field("since")
+        }),
+    }
+}
+
+/// Like [`Parameters::list`], but keeps empty values, so that the filter can refuse them.
+fn split_values(query: &mut Parameters, name: &str) -> Vec<String> {
+    let values = query.all(name);
+    values.iter().flat_map(|value| value.split(',')).map(|part| part.trim().to_owned()).collect()
 }
 
 fn format(call: &mut ApiCall) -> Result<Format> {
@@ -109,20 +142,14 @@ fn last_event_id(call: &ApiCall) -> Result<Option<u64>> {
 }
 
 fn encode_stream(
-    subscription: Subscription,
-    first: Option<StreamItem<Bytes>>,
+    events: ClientStream<Bytes>,
     format: Format,
     sends_heartbeats: bool,
 ) -> impl futures_util::Stream<Item = Result<Bytes, axum::Error>> + Send + 'static {
-    let state = Some((subscription, first));
-    stream::unfold(state, move |state| async move {
-        let (mut subscription, mut first) = state?;
+    stream::unfold(Some(events), move |events| async move {
+        let mut events = events?;
         loop {
-            let next = match first.take() {
-                Some(next) => Ok(next),
-                None => subscription.next_with(move |batch| format.encode(batch)).await,
-            };
-            let piece = match next {
+            let piece = match events.next().await {
                 Ok(StreamItem::Batch(text)) => text,
                 Ok(StreamItem::Idle(seq)) => match format {
                     Format::Ndjson if sends_heartbeats => {
@@ -130,19 +157,20 @@ fn encode_stream(
                     }
                     // Other clients expect each line to be an event.
                     Format::Ndjson => continue,
-                    Format::Sse => Bytes::from_static(b": alive\n\n"),
+                    // A message without data sets the position of an EventSource, but is no event.
+                    Format::Sse => format!(": alive\nid: {seq}\n\n").into(),
                 },
                 Ok(StreamItem::End) => match format {
                     Format::Ndjson => return None,
                     Format::Sse => {
-                        let seq = subscription.seq();
+                        let seq = events.seq();
                         let end = format!("event: end\ndata: {{\"seq\":{seq}}}\n\n");
                         return Some((Ok(end.into()), None));
                     }
                 },
                 Err(fault) => return Some((Ok(error_message(&fault, format)), None)),
             };
-            return Some((Ok(piece), Some((subscription, first))));
+            return Some((Ok(piece), Some(events)));
         }
     })
 }

@@ -91,9 +91,27 @@ const HEARTBEAT: Parameter = flag(
      ndjson",
 );
 
+/// The [`Parameter::kind`] of a position in the event stream, which is a number or `now`.
+pub const POSITION: &str = "position";
+
+const SINCE: Parameter = Parameter {
+    kind: POSITION,
+    ..text(
+        "since",
+        "Only events with a higher seq, or with `now` only new events; the header \
+         Last-Event-ID takes precedence",
+    )
+};
+const LIMIT: Parameter = number("limit", "End the stream after this number of events, at least 1");
+const PIPELINE: Parameter = texts("pipeline", "Only runs with one of these values of pipelineName");
+const REPOSITORY: Parameter = texts("repository", "Only runs of these repositories");
+const LABEL: Parameter = texts("label", "Only runs that match all these label selectors");
+const STATUS: Parameter = texts("status", "Only events whose own status has one of these values");
+
 /// Query parameters of `GET /v1/events`.
 pub const EVENTS: &[Parameter] = &[
-    number("since", "Only events with a higher seq; the header Last-Event-ID takes precedence"),
+    SINCE,
+    LIMIT,
     flag("follow", "Continue with new events; the default for Server-Sent Events"),
     text("format", "ndjson or sse; the default depends on the header Accept"),
     HEARTBEAT,
@@ -102,11 +120,16 @@ pub const EVENTS: &[Parameter] = &[
     texts("kind", "Only these kinds of events; several values can be separated by commas"),
     texts("task", "Only these tasks"),
     texts("step", "Only these steps or sidecars"),
+    PIPELINE,
+    REPOSITORY,
+    LABEL,
+    STATUS,
 ];
 
 /// Query parameters of `GET /v1/runs/{id}/events`.
 pub const EVENTS_OF_RUN: &[Parameter] = &[
-    number("since", "Only events with a higher seq; the header Last-Event-ID takes precedence"),
+    SINCE,
+    LIMIT,
     flag("follow", "Continue with new events until run-end; the default for Server-Sent Events"),
     text("format", "ndjson or sse; the default depends on the header Accept"),
     HEARTBEAT,
@@ -114,6 +137,10 @@ pub const EVENTS_OF_RUN: &[Parameter] = &[
     texts("kind", "Only these kinds of events; several values can be separated by commas"),
     texts("task", "Only these tasks"),
     texts("step", "Only these steps or sidecars"),
+    PIPELINE,
+    REPOSITORY,
+    LABEL,
+    STATUS,
 ];
 
 /// Query parameters of `GET /v1/runs/{id}/logs`.

@@ -108,6 +108,9 @@ fn operation(route: &Route, generators: &mut Generators) -> Value {
         let mut one = json!({"type": it.kind});
         if it.kind == "integer" {
             one["minimum"] = 0.into();
+        } else if it.kind == super::query_parameters::POSITION {
+            let now = json!({"type": "string", "enum": ["now"]});
+            one = json!({"anyOf": [{"type": "integer", "minimum": 0}, now]});
         }
         values::add_enum(&format!("{}.{}", route.id, it.name), &mut one);
         let schema = if it.many { json!({"type": "array", "items": one}) } else { one };
