@@ -4,6 +4,7 @@
 //! executed, and must print the lines that it shows. If a block needs something that a test does
 //! not have, write `<!-- not tested: REASON -->` above it.
 
+mod event_consumer;
 mod guides;
 mod pages;
 
