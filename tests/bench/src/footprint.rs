@@ -15,7 +15,7 @@ use crate::setting::Setting;
 /// The time to wait before measuring, so that the work of the start has finished.
 const SETTLE: Duration = Duration::from_secs(3);
 /// The time to wait until the state is on disk. A coordinator saves it at least every ten seconds.
-const PERSIST: Duration = Duration::from_secs(12);
+pub const PERSIST: Duration = Duration::from_secs(12);
 /// The number of runs that are in progress at the same time.
 const RUNS: usize = 256;
 const SUBMITTERS: usize = 32;
@@ -64,11 +64,18 @@ pub async fn measure(setting: &Setting) -> Result<Vec<Figure>> {
 /// Completes `runs` TaskRuns with one step each. Returns the agents, which can execute further
 /// runs.
 pub async fn finish_runs(cluster: &Cluster, runs: usize) -> Result<Fleet> {
+    finish_runs_of(cluster, runs, |number| task_run(&format!("old-{number}"))).await
+}
+
+/// Like [`finish_runs`], but `manifest` returns the YAML of the run with a given number.
+pub async fn finish_runs_of(
+    cluster: &Cluster,
+    runs: usize,
+    manifest: fn(usize) -> String,
+) -> Result<Fleet> {
     let fleet = Fleet::start(&cluster.urls(), 2, 1024);
     let client = cluster.client()?;
-    let mut load = Load::start(&client, fleet.board(), RUNS, SUBMITTERS, runs, |number| {
-        task_run(&format!("old-{number}"))
-    });
+    let mut load = Load::start(&client, fleet.board(), RUNS, SUBMITTERS, runs, manifest);
     let mut before = (0, Instant::now());
     while fleet.board().runs() < runs {
         sleep(Duration::from_millis(50)).await;

@@ -17,6 +17,7 @@ mod cluster;
 mod connected;
 mod deliveries;
 mod etcd;
+mod events;
 mod failover;
 mod figure;
 mod files;
@@ -80,6 +81,7 @@ const SUITES: [(&str, &[&str]); 2] = [
             "artifacts",
             "past",
             "logs",
+            "events",
         ],
     ),
     (
@@ -144,6 +146,7 @@ async fn measure(setting: &Setting) -> Result<()> {
             "artifacts" => artifacts::measure(setting).await?,
             "past" => past::measure(setting).await?,
             "logs" => logs::measure(setting).await?,
+            "events" => events::measure(setting).await?,
             "start" => start::measure(setting).await?,
             "lines" => lines::measure(setting).await?,
             "churn" => churn::measure(setting).await?,

@@ -7,6 +7,10 @@ use tenon_tests::process::Process;
 
 use crate::Result;
 
+/// The positions of `utime` and `cutime` in `/proc/PID/stat`, counted from 0 after the process name.
+const OWN_TIME_FIELD: usize = 11;
+const CHILDREN_TIME_FIELD: usize = 13;
+
 /// The resources that a process uses.
 pub trait ResourceUsage {
     /// Resident memory in MB.
@@ -33,18 +37,27 @@ impl ResourceUsage for Process {
     }
 
     fn processor_time(&self) -> Result<f64> {
-        let stat = fs::read_to_string(format!("/proc/{}/stat", self.child.id()))
-            .map_err(|error| format!("the process is gone: {error}"))?;
-        // The process name is in parentheses and can contain spaces. `utime` and `stime` are the
-        // 12th and 13th field after it.
-        let fields = stat.rsplit_once(')').map_or("", |(_, fields)| fields).split_whitespace();
-        let ticks: Vec<f64> =
-            fields.skip(11).take(2).filter_map(|field| field.parse().ok()).collect();
-        let a_second = rustix::param::clock_ticks_per_second() as f64;
-        match ticks[..] {
-            [user, system] => Ok((user + system) / a_second),
-            _ => Err(format!("not what /proc/PID/stat is: {stat}")),
-        }
+        read_seconds(self.child.id(), OWN_TIME_FIELD)
+    }
+}
+
+/// Returns the CPU time of all child processes whose end this process has awaited, in seconds.
+pub fn children_processor_time() -> Result<f64> {
+    read_seconds(std::process::id(), CHILDREN_TIME_FIELD)
+}
+
+/// Adds the user time in a field of `/proc/PID/stat` and the system time that follows it.
+fn read_seconds(process: u32, field: usize) -> Result<f64> {
+    let stat = fs::read_to_string(format!("/proc/{process}/stat"))
+        .map_err(|error| format!("the process is gone: {error}"))?;
+    // The process name is in parentheses and can contain spaces.
+    let fields = stat.rsplit_once(')').map_or("", |(_, fields)| fields).split_whitespace();
+    let ticks: Vec<f64> =
+        fields.skip(field).take(2).filter_map(|field| field.parse().ok()).collect();
+    let a_second = rustix::param::clock_ticks_per_second() as f64;
+    match ticks[..] {
+        [user, system] => Ok((user + system) / a_second),
+        _ => Err(format!("not what /proc/PID/stat is: {stat}")),
     }
 }
 

@@ -25,6 +25,9 @@ pub fn run(suite: &str, options: &[String], ask: bool) -> Result<Vec<Measure>> {
             programs.push((package.variable, package.prepare_program(ask)?));
         }
     }
+    if suite == "control-plane" && (has_option("events") || !has_option("--only")) {
+        debian_packages::install_missing(ask, &[("jq", "jq")])?;
+    }
     run_command(cargo(&[
         "build",
         "--profile",
