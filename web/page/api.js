@@ -294,6 +294,8 @@ async function readStream(path, cursor, onEvents, signal) {
         cursor.isOver = last.kind === 'run-end' && path.startsWith('/v1/runs/');
         onEvents(events);
       }
+      // The ID of a heartbeat is the position of a stream whose filter excludes the latest events.
+      cursor.seq = Math.max(cursor.seq, Number(/^id: (\d+)$/m.exec(messages.at(-1) ?? '')?.[1] ?? 0));
       if (end instanceof ApiError) return end;
       if (!end) continue;
       // The server has scanned all events up to `end.seq`, including those that did not match the filter.
