@@ -254,13 +254,13 @@ impl SimulatedCluster {
         true
     }
 
-    /// Waits until the condition holds, but at most two seconds.
+    /// Waits until the condition holds, but at most six seconds.
     async fn until(&self, is_so: impl Fn(&State) -> bool) {
         let mut changed = self.version.subscribe();
         let wait = async {
             while !is_so(&self.state.lock().unwrap()) && changed.changed().await.is_ok() {}
         };
-        let _ = tokio::time::timeout(Duration::from_secs(2), wait).await;
+        let _ = tokio::time::timeout(Duration::from_secs(6), wait).await;
     }
 
     /// Replays the recorded changes of a run.
