@@ -232,10 +232,10 @@ async fn an_operator_gives_a_secret_to_the_forks_of_one_trigger() {
     rerun(&preview).await;
     assert!(next_run_has_secret().await);
 
-    assert_eq!(
-        permit(json!({"removeForkSecrets": ["deploy"]})).await.json()["forkSecrets"],
-        json!([])
-    );
+    assert_eq!(permit(json!({"addForkSecrets": ["deploy"]})).await.status, 200);
+    assert_eq!(permit(json!({"removeForkSecrets": ["preview:deploy"]})).await.status, 400);
+    let moved = json!({"removeForkSecrets": ["deploy"], "addForkSecrets": ["review:deploy"]});
+    assert_eq!(permit(moved).await.json()["forkSecrets"], json!(["review:deploy"]));
     rerun(&preview).await;
     assert!(!next_run_has_secret().await);
     stop(&mut nodes).await;

@@ -42,6 +42,9 @@ pub struct VerifiedOrigin {
     /// The pull request and the `path` of such a run come from a payload. They only restrict the run.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub listener: String,
+    /// The trigger of the listener, if an operator lets it give Secrets to this run of a fork.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub trigger_with_secrets: String,
     /// The name of the repository in the cluster. Empty for a manual run.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub repository: String,

@@ -79,7 +79,10 @@ impl VerifiedOrigin {
     pub(crate) fn cache_scope(&self) -> Option<String> {
         if self.has_listener() {
             let source = (&self.path, self.pull_request, self.from_fork);
-            return Some(format!("{:?}", ("listener", &self.listener, source)));
+            // The other runs of a pull request must neither read its Secrets from a cache, nor leave
+            // programs for it.
+            let trigger = &self.trigger_with_secrets;
+            return Some(format!("{:?}{trigger}", ("listener", &self.listener, source)));
         }
         let source = match self.pull_request {
             Some(number) => format!("pull request {number}"),
@@ -165,6 +168,17 @@ mod tests {
         assert!(changed.may_replace(&changed));
         assert_eq!(changed.claim_access(true), ClaimAccess::PrivateCopy);
         assert_ne!(changed.cache_scope(), branch.cache_scope());
+    }
+
+    #[test]
+    fn a_trigger_with_secrets_shares_no_cache_with_other_runs_of_the_fork() {
+        let scope = |trigger: &str| {
+            let (listener, trigger_with_secrets) = ("ci".into(), trigger.into());
+            let fork = VerifiedOrigin { from_fork: true, ..VerifiedOrigin::default() };
+            VerifiedOrigin { listener, trigger_with_secrets, ..fork }.cache_scope()
+        };
+        assert_ne!(scope("comment"), scope(""));
+        assert_ne!(scope("comment"), scope("merge"));
     }
 
     #[test]

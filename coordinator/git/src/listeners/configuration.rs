@@ -45,14 +45,12 @@ impl ListenerPermissions {
         entry.split_once(':').map_or((None, entry), |(trigger, secret)| (Some(trigger), secret))
     }
 
-    /// Returns the Secrets that a fork's run gets from a trigger. `None` stands for any trigger.
-    pub(super) fn access_of_forks(&self, trigger: Option<&str>) -> SecretAccess {
+    /// Returns the names of the Secrets that a trigger gives to the runs of forks.
+    pub(super) fn secrets_of_forks(&self, trigger: &str) -> BTreeSet<String> {
         let entries = self.fork_secrets.iter().map(|entry| Self::split_fork_secret(entry));
         let allowed =
-            entries.filter(|(only, _)| only.zip(trigger).is_none_or(|(only, own)| only == own));
-        SecretAccess::Only(
-            allowed.filter(|_| self.forks).map(|(_, name)| name.to_owned()).collect(),
-        )
+            entries.filter(|(only, _)| self.forks && only.is_none_or(|only| only == trigger));
+        allowed.map(|(_, name)| name.to_owned()).collect()
     }
 }
 
@@ -88,17 +86,19 @@ impl GitService {
         self.shared.listeners.get_or_load(self, name, || self.load_listener(name))
     }
 
-    /// Returns the Secrets that any trigger of a run's listener now gives to forks. A run that has
-    /// started may keep those of them that it was given.
+    /// Returns the Secrets that an operator now allows for a listener's run of a fork.
     pub(crate) async fn current_access_of_forks(
         &self,
         origin: &VerifiedOrigin,
     ) -> Result<SecretAccess> {
-        // The name of a listener in another namespace has a slash, so it is not found.
+        if origin.trigger_with_secrets.is_empty() {
+            return Ok(SecretAccess::Only(BTreeSet::new()));
+        }
         let (handle, name) = (self.clone(), ListenerName::new(&origin.namespace, &origin.listener));
         let listener = blocking(move || handle.find_listener(&name)).await?;
-        let permissions = listener.map(|listener| listener.permissions.clone());
-        Ok(permissions.unwrap_or_default().access_of_forks(None))
+        let trigger = &origin.trigger_with_secrets;
+        let names = listener.map(|listener| listener.permissions.secrets_of_forks(trigger));
+        Ok(SecretAccess::Only(names.unwrap_or_default()))
     }
 
     fn load_listener(&self, name: &ListenerName) -> Result<Option<ConfiguredListener>> {

@@ -8,7 +8,7 @@ use tenon_engine::origin::{Starter, StarterKind, VerifiedOrigin};
 use tenon_fault::{Fault, Result, codes};
 use tenon_forge::{Proposal, TriggerResult, hash};
 use tenon_history::CommitDetails;
-use tenon_intake::{RunRequest, SecretAccess};
+use tenon_intake::RunRequest;
 use tenon_replica::command::IdempotencyKey;
 use tenon_service::parser::{Job, NoQuestion, Worker};
 use tenon_service::settings::stored_flags;
@@ -109,7 +109,7 @@ impl GitService {
                     trigger,
                     run,
                     companions,
-                    origin: create_origin(name, run_namespace, proposal.as_ref()),
+                    origin: create_origin(&listener, trigger, run_namespace, proposal.as_ref()),
                     key: format!("listener-{}", hash(key.as_bytes())),
                 };
                 let is_repeated = stored.delivery.again > 0;
@@ -155,12 +155,7 @@ impl GitService {
         let TriggeredRun { trigger, run, companions, origin, key } = triggered;
         let mut secrets = RunSecrets::default();
         if origin.from_fork {
-            // The listener's operator does not decide about the Secrets of other namespaces.
-            secrets.of_namespace = if origin.namespace == listener.name.namespace {
-                listener.permissions.access_of_forks(Some(trigger))
-            } else {
-                SecretAccess::Only([].into())
-            };
+            secrets.of_namespace = self.current_access_of_forks(origin).await?;
         }
         let is_allowed = |object: &&Value| !origin.from_fork || object["kind"] != "Secret";
         let to_source = |object: &Value| Source {
@@ -236,10 +231,12 @@ impl Findings {
 /// Returns the origin of a listener's run. A submitter can write the listener and its secret, so a
 /// payload never proves a branch. It can only lower the trust.
 fn create_origin(
-    listener: &ListenerName,
+    configured: &ConfiguredListener,
+    trigger: &str,
     namespace: &str,
     proposal: Option<&Proposal>,
 ) -> VerifiedOrigin {
+    let ConfiguredListener { name: listener, permissions, .. } = configured;
     let name =
         if listener.namespace == namespace { listener.name.clone() } else { listener.to_string() };
     let mut origin = VerifiedOrigin::manual(namespace, Starter::new(StarterKind::Listener, &name));
@@ -249,6 +246,13 @@ fn create_origin(
         origin.source_branch.clone_from(&proposal.source_branch);
         origin.path.clone_from(&proposal.repository);
         origin.from_fork = proposal.from_fork;
+    }
+    // The listener's operator does not decide about the Secrets of other namespaces.
+    if origin.from_fork
+        && listener.namespace == namespace
+        && !permissions.secrets_of_forks(trigger).is_empty()
+    {
+        trigger.clone_into(&mut origin.trigger_with_secrets);
     }
     origin
 }

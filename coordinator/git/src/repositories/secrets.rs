@@ -97,8 +97,7 @@ impl GitService {
         };
         Ok(match (repository, origin.from_fork) {
             (Some(repository), true) => access_of_forks(&repository),
-            (None, true) if origin.has_listener() => self.current_access_of_forks(origin).await?,
-            (None, true) => SecretAccess::Only([].into()),
+            (None, true) => self.current_access_of_forks(origin).await?,
             (Some(repository), false) => {
                 let scope = Some(repository_scope(&repository.name));
                 let secrets = stored::all::<Json>(self.clone(), REPOSITORY_SECRET, scope).await?;

@@ -48,6 +48,7 @@ pub fn origin_of_event(
     let kind = if is_push { StarterKind::Push } else { StarterKind::PullRequest };
     let mut origin = VerifiedOrigin {
         listener: String::new(),
+        trigger_with_secrets: String::new(),
         namespace: repository.namespace.clone(),
         starter: Starter::new(kind, &event.sender),
         is_nested: false,

@@ -224,6 +224,17 @@ fn change_fork_secrets(
         let (_, secret) = ListenerPermissions::split_fork_secret(entry);
         !request.remove_fork_secrets.iter().any(|removed| removed == entry || removed == secret)
     });
+    for entry in &request.remove_fork_secrets {
+        let (_, secret) = ListenerPermissions::split_fork_secret(entry);
+        if entries.contains(secret) {
+            let message =
+                format!("cannot withdraw {entry:?}, because all triggers have this Secret");
+            let hint = format!("withdraw {secret}, and then allow it for single triggers");
+            return Err(Fault::new(codes::INVALID_SECRET_NAME, message)
+                .hint(hint)
+                .field("removeForkSecrets"));
+        }
+    }
     for entry in &request.add_fork_secrets {
         let invalid = |why: String| {
             Fault::new(codes::INVALID_SECRET_NAME, format!("cannot give {entry:?} to forks: {why}"))

@@ -67,8 +67,7 @@ impl GitService {
         let copies: Vec<String> = copies.map(|(name, _)| name.clone()).collect();
         let RunSecrets { of_repository, limited, of_namespace } =
             self.secrets_for_rerun(materials, origin).await?;
-        // The origin does not name the trigger of a listener, so such a rerun gains no Secrets.
-        if origin.from_fork && !origin.has_listener() {
+        if origin.from_fork {
             materials.secret_access.clone_from(&of_namespace);
         }
         let access = of_namespace.intersect(materials.secret_access.clone());

@@ -106,6 +106,9 @@ impl ReplicatedCommand for Submit {
             // An older coordinator would apply other rules to the run.
             run if run.generation() >= Some(CLAIM_COPIES) => CLAIM_COPIES,
             run if run.rerun.as_ref().is_some_and(Rerun::has_kept_rows) => CLAIM_COPIES,
+            run if run.origin.iter().any(|origin| !origin.trigger_with_secrets.is_empty()) => {
+                CLAIM_COPIES
+            }
             run if !run.flags.coschedule.allows_only_one_claim() => CLAIM_COPIES,
             run if run.generation() >= Some(BUILD_CACHES) => BUILD_CACHES,
             run if has_new_credential_rules(run) => BUILD_CACHES,
