@@ -10,7 +10,8 @@ use super::forks::ForkSteps;
 use super::objects::{Installation, Object, text};
 use super::plans::Plans;
 use super::report::{Finding, list_names, with_objects};
-use super::triggers::{Trigger, find_triggers};
+use super::samples::param_variable;
+use super::triggers::{Template, Trigger, find_triggers};
 
 pub fn steps(
     installation: &Installation,
@@ -119,8 +120,16 @@ pub fn allow_command(listener: &Object) -> CommandLine {
 
 /// Returns whether a trigger or one of its runs can be outside `namespace`.
 fn leaves<'a>(trigger: &Trigger<'a>, namespace: &str, installation: &'a Installation) -> bool {
-    let resources = trigger.template(installation).map(|template| template.resources());
-    let of_runs = resources.into_iter().flatten();
-    let of_runs = of_runs.filter_map(|run| text(&run["metadata"]["namespace"]));
-    of_runs.chain(trigger.owner.namespace.as_deref()).any(|other| other != namespace)
+    let differs = |written: &str, template: &Template<'_>| {
+        let mut constants = template.constants.iter();
+        written != namespace
+            && !constants
+                .any(|(name, value)| *value == namespace && param_variable(name) == written)
+    };
+    trigger.owner.namespace.as_deref().is_some_and(|own| own != namespace)
+        || trigger.template(installation).is_some_and(|template| {
+            let runs = template.resources().iter();
+            runs.filter_map(|run| text(&run["metadata"]["namespace"]))
+                .any(|one| differs(one, &template))
+        })
 }

@@ -43,7 +43,8 @@ pub fn refusal_steps(
     let templates = Finding::new(
         "template-runs",
         "The runs of these templates are invalid, or have a task that cannot start. Correct the \
-         templates, their Pipelines or their Tasks.",
+         templates, their Pipelines or their Tasks. Then create this report again, because it \
+         can find further steps for them.",
     )
     .limited_details(invalid.chain(of_templates.iter().map(details)))
     .about(installation.objects_at(warnings))

@@ -261,3 +261,18 @@ fn a_service_account_with_a_cloud_identity_needs_a_step() {
     assert_eq!(names(&finding(&report, "cloud-identity")["objects"]), ["uploader"]);
     assert_eq!(names(&report["works"]), ["build"]);
 }
+
+#[test]
+fn a_namespace_from_a_constant_binding_needs_no_permission() {
+    let needs_permission = |value: &str| {
+        let metadata = json!({"generateName": "push-", "namespace": "$(tt.params.a)"});
+        let spec = json!({"taskSpec": task_spec(json!({}))});
+        let run = json!({"apiVersion": "tekton.dev/v1", "kind": "TaskRun", "metadata": metadata, "spec": spec});
+        let template = json!({"spec": {"params": [{"name": "a"}], "resourcetemplates": [run]}});
+        let trigger = json!({"bindings": [{"name": "a", "value": value}], "template": template});
+        let report =
+            json_for(&[&triggers("EventListener", "push", &json!({"triggers": [trigger]}))]);
+        report["steps"].as_array().unwrap().iter().any(|step| step["topic"] == "other-namespaces")
+    };
+    assert_eq!(["ci", "prod", "$(body.team)"].map(needs_permission), [false, true, true]);
+}
