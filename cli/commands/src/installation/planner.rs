@@ -24,6 +24,8 @@ use crate::input::feature_flags::{Settings, all_settings};
 
 /// The maximum number of runs and tasks that one command plans.
 const MAX_PLANNED: usize = 10_000;
+/// The number of temporary files after which one command prepares no further Pods.
+const MAX_PREPARED_FILES: usize = 200_000;
 /// The reasons with which the engine refuses a run or task whose definition it does not have.
 const MISSING_REASONS: [&str; 4] = [
     "CouldntGetPipeline",
@@ -125,6 +127,7 @@ pub struct Planner<'a> {
     flags: FeatureFlags,
     fetched: FetchedReferencesByKey,
     planned: Cell<usize>,
+    prepared_files: Cell<usize>,
 }
 
 impl<'a> Planner<'a> {
@@ -140,7 +143,13 @@ impl<'a> Planner<'a> {
             .or_else(|_| flags::parse(RequestOrigin::Api, all_settings(settings)))
             .unwrap_or_default();
         fetched.retain(|_, found| found.text.is_ok());
-        Planner { installation, flags, fetched, planned: Cell::new(0) }
+        Planner {
+            installation,
+            flags,
+            fetched,
+            planned: Cell::new(0),
+            prepared_files: Cell::new(0),
+        }
     }
 
     /// Plans a run. `companions` are the other objects of its template, and `namespace` is used if
@@ -180,9 +189,13 @@ impl<'a> Planner<'a> {
     /// Counts a run or task. Beyond the limit, records that it is not checked and returns false.
     fn has_room(&self, plan: &mut RunPlan, pipeline: Option<usize>) -> bool {
         self.planned.set(self.planned.get() + 1);
-        let has_room = self.planned.get() <= MAX_PLANNED;
+        let has_room =
+            self.planned.get() <= MAX_PLANNED && self.prepared_files.get() <= MAX_PREPARED_FILES;
         if !has_room {
-            let message = format!("the files exceed the limit of {MAX_PLANNED} runs and tasks");
+            let message = format!(
+                "the files exceed the limit of {MAX_PLANNED} runs and tasks, or of \
+                 {MAX_PREPARED_FILES} files in their Pods"
+            );
             plan.add_problem(ProblemKind::Unchecked, message, pipeline);
         }
         has_room
@@ -251,8 +264,13 @@ impl<'a> Planner<'a> {
             TaskStart::Pod(pod, requirements) => {
                 let definition = task.task.and_then(|task| task.name.as_deref());
                 let namespace = plan.namespace.as_deref();
-                let (mut needs, verdict) =
-                    TaskNeeds::find(pod, requirements, self.installation, namespace);
+                let (mut needs, verdict) = TaskNeeds::find(
+                    pod,
+                    requirements,
+                    self.installation,
+                    namespace,
+                    &self.prepared_files,
+                );
                 needs.claims.retain(|claim| !own_claims.contains(claim));
                 needs.uses_cluster |= stand_in.is_some()
                     && definition.is_some_and(super::cluster_credentials::is_catalog_task);

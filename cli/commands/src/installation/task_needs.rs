@@ -1,5 +1,6 @@
 //! Finds what a planned Pod needs from the cluster and its agents, and whether an agent would start it.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::json;
@@ -51,12 +52,14 @@ pub enum AgentVerdict {
 }
 
 impl TaskNeeds {
-    /// `namespace` is that of the run, if the files name one.
+    /// `namespace` is that of the run, if the files name one. The number of temporary files that the
+    /// Pod needs is added to `files`.
     pub fn find(
         pod: &Pod,
         requirements: &Requirements,
         installation: &Installation,
         namespace: Option<&str>,
+        files: &Cell<usize>,
     ) -> (TaskNeeds, AgentVerdict) {
         let account = Some(&*pod.service_account_name).filter(|name| !name.is_empty());
         let account = account.unwrap_or("default");
@@ -70,7 +73,7 @@ impl TaskNeeds {
             !found.is_optional || installation.find(found.kind, &found.name, namespace).is_some()
         });
         let keys = |kind| available_keys(kind, &data, installation, namespace);
-        let prepared = prepare(pod, &keys("ConfigMap"), &keys("Secret"));
+        let prepared = prepare(pod, &keys("ConfigMap"), &keys("Secret"), files);
 
         let mut permissions = requirements.demands.clone();
         let uses_machine = permissions.iter().any(|permission| {
@@ -124,8 +127,24 @@ impl TaskNeeds {
     }
 }
 
-fn prepare(pod: &Pod, maps: &KeysByName, secrets: &KeysByName) -> Result<PodPlan, BuildError> {
-    dry_run(tempfile::tempdir()?.path(), pod, maps, secrets)
+fn prepare(
+    pod: &Pod,
+    maps: &KeysByName,
+    secrets: &KeysByName,
+    files: &Cell<usize>,
+) -> Result<PodPlan, BuildError> {
+    let scratch = tempfile::tempdir()?;
+    let plan = dry_run(scratch.path(), pod, maps, secrets);
+    let mut directories = vec![scratch.path().to_owned()];
+    while let Some(directory) = directories.pop() {
+        for entry in directory.read_dir().into_iter().flatten().flatten() {
+            files.set(files.get() + 1);
+            if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+                directories.push(entry.path());
+            }
+        }
+    }
+    plan
 }
 
 /// Returns the keys that the objects of a kind have after the steps of the report. An object that is
