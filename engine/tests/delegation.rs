@@ -334,6 +334,32 @@ fn of_generation_17(spec: Value) -> Sim {
 }
 
 #[test]
+fn a_skewed_clock_gets_a_warning_and_does_not_change_the_duration_of_the_run() {
+    for skew_ms in [-120_000, 120_000] {
+        let mut sim = of_generation_17(build_and_deploy());
+        let begin = sim.now;
+        let fact = |now: Time, fact: Observation| Report::Observed {
+            time: now.plus_millis(skew_ms),
+            observation: fact.into(),
+        };
+        sim.observe(Observation::TaskRun(observed("build")));
+        let attempt = sim.following(&DelegatedTask::TaskRun("pr-1a2b-build".to_owned()));
+        sim.report(&attempt, fact(sim.now, Observation::Created));
+        let warning = sim.events.last().unwrap().warning().unwrap();
+        assert!(warning.contains("clocks of Kubernetes and Tenon differ"), "{warning}");
+        sim.pass_seconds(20);
+        sim.report(&attempt, fact(sim.now, Observation::Verdict(verdict("Failed"))));
+        sim.end(&attempt, Outcome::Ran);
+        let observer = sim.following(&DelegatedTask::Run);
+        sim.report(&observer, fact(sim.now, Observation::Verdict(verdict("Failed"))));
+        sim.end_observer(Outcome::Ran);
+        let end = sim.events.last().unwrap();
+        assert_eq!(end.time, sim.now);
+        assert!(end.duration_ms >= Some(sim.now.0 - begin.0), "{end:?}");
+    }
+}
+
+#[test]
 fn a_task_has_the_times_of_tekton_whichever_agents_read_it() {
     let mut sim = of_generation_17(build_and_deploy());
     let begin = sim.now;

@@ -22,7 +22,7 @@ use crate::event_buffer::EventBuffer;
 use crate::report::{MAX_MESSAGE_BYTES, Outcome, WorkspaceUse, truncate};
 use crate::taskrun::{
     AttemptPhase, Context, MAX_REPLACEMENTS, REPLACEMENT_BACKOFF_MS, TaskRunOutcome,
-    TaskRunOutcomeKind, WaitReason,
+    TaskRunOutcomeKind, TaskRunState, WaitReason,
 };
 use crate::work::{Requirements, StopReason, Usage, Work};
 use crate::{AttemptId, Report, RunOutcome, Time, codes};
@@ -498,6 +498,9 @@ impl Run {
         // A single TaskRun has not ended yet if it was deleted before the observer saw it.
         self.end_attempts(now, log, &end);
         let task_ends = self.task_runs.iter().filter_map(|task_run| task_run.attempt.completion);
+        // The start of the run has Tenon's time, so an end by another clock gives a wrong duration.
+        let completion =
+            completion.filter(|_| !self.task_runs.iter().any(TaskRunState::has_skewed_clock));
         let time = completion.map_or(now, |time| task_ends.fold(time.max(self.start), Time::max));
         let status = end.kind.event_status();
         let TaskRunOutcome { reason, message, .. } = end;

@@ -17,6 +17,9 @@ use crate::taskrun::{
 /// The resolution of the times in Tekton's objects, in milliseconds.
 const RESOLUTION_MS: i64 = 1_000;
 
+/// The largest difference between the clocks of Tenon and Kubernetes without a warning.
+const MAX_SKEW_MS: i64 = 5_000;
+
 /// How far agents have read the current attempt. Only runs of generation 17 or later have it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
@@ -29,6 +32,9 @@ pub(super) struct Reading {
     failures: u32,
     /// Whether the current agent omits the output that is already known. Older agents repeat it.
     uses_cursors: bool,
+    /// Whether Tekton's times are impossible by the coordinator's clock.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    is_skewed: bool,
     /// The known output, by `step-NAME` and `sidecar-NAME`.
     cursors: BTreeMap<String, LogCursor>,
 }
@@ -68,9 +74,14 @@ impl TaskRunState {
     /// Prepares to read the next attempt, which Tekton cannot have started before `earliest`.
     pub(crate) fn begin_reading(&mut self, earliest: Time) {
         let Some(followed) = &mut self.followed else { return };
-        let previous_end = followed.reading.as_ref().map(|reading| reading.latest);
-        followed.reading =
-            Some(Reading { latest: previous_end.unwrap_or(earliest), ..Reading::default() });
+        let previous = followed.reading.as_ref().map(|reading| (reading.latest, reading.is_skewed));
+        let (latest, is_skewed) = previous.unwrap_or((earliest, false));
+        followed.reading = Some(Reading { latest, is_skewed, ..Reading::default() });
+    }
+
+    /// Returns whether the clock of the Kubernetes cluster is known to differ from Tenon's.
+    pub(crate) fn has_skewed_clock(&self) -> bool {
+        self.reading().is_some_and(|reading| reading.is_skewed)
     }
 
     /// Returns the output that earlier agents have reported, by container.
@@ -154,12 +165,22 @@ impl TaskRunState {
         // Tekton omits the milliseconds, so its time can seem to lie before the preceding work.
         let is_rounded = (0..RESOLUTION_MS).contains(&(reading.latest.0 - time.0));
         let start = if is_rounded { reading.latest } else { time };
+        let skew_ms = (reading.latest.0 - time.0).max(time.0 - ctx.now.0);
+        let is_new_skew = skew_ms > MAX_SKEW_MS && !std::mem::replace(&mut reading.is_skewed, true);
         reading.latest = start;
         (self.attempt.start, self.attempt.agent_start) = (Some(start), Some(start));
         if self.attempt.number == 1 {
             self.begun = Some(start);
         }
         self.push_task_start(ctx, start);
+        if is_new_skew {
+            let warning = format!(
+                "warning: the clocks of Kubernetes and Tenon differ by at least {} s, so the times of \
+                 tasks do not fit those of the run; synchronise the clocks",
+                skew_ms / 1000
+            );
+            self.record_warning(ctx, ctx.now, warning);
+        }
     }
 
     /// Returns the time at which Tekton has ended the attempt, or `None` if it is unknown.
