@@ -55,10 +55,13 @@ enum Stage {
 }
 
 impl Stage {
-    fn of_pod(pod: Option<String>, has_started: bool) -> Stage {
+    /// A step that has started still waits if another container keeps the TaskRun pending.
+    fn of_pod(task_run: &Value, pod: Option<String>, has_started: bool) -> Stage {
+        let is_pending =
+            condition(&task_run["status"]).is_some_and(|found| found["reason"] == "Pending");
         match pod {
             None => Stage::NoPod,
-            Some(pod) if has_started => Stage::Running(pod),
+            Some(pod) if has_started && !is_pending => Stage::Running(pod),
             Some(pod) => Stage::Starting(pod),
         }
     }
@@ -78,7 +81,7 @@ impl Awaited {
         let state = find_state(wanted, &view.place, &view.runs.borrow(), &view.task_runs.borrow());
         let object = Arc::clone(view.task_runs.borrow().as_ref()?.get(state.task_run.as_ref()?)?);
         let has_started = state.first_step_ms().is_some();
-        let stage = Stage::of_pod(state.pod, has_started);
+        let stage = Stage::of_pod(&object, state.pod, has_started);
         Some(Awaited { object, namespace: view.place.namespace.clone(), stage })
     }
 
@@ -88,7 +91,7 @@ impl Awaited {
         let pod = status["podName"].as_str().filter(|pod| !pod.is_empty()).map(str::to_owned);
         let has_started =
             |step: &Value| step["running"].is_object() || step["terminated"].is_object();
-        let stage = Stage::of_pod(pod, items(&status["steps"]).iter().any(has_started));
+        let stage = Stage::of_pod(&object, pod, items(&status["steps"]).iter().any(has_started));
         Awaited { object, namespace: namespace.to_owned(), stage }
     }
 
