@@ -110,7 +110,12 @@ impl Client {
             };
             match delays.next().map(|delay| requested.unwrap_or_default().max(delay)) {
                 Some(delay) if Instant::now() + delay < deadline => sleep(delay).await,
-                _ => return Err(self.destination.failed(&why)),
+                _ => {
+                    return Err(ExportError {
+                        retry_after: requested,
+                        ..self.destination.failed(&why)
+                    });
+                }
             }
         }
     }

@@ -127,7 +127,12 @@ impl Destination {
             Some((_, text)) if text == "http/protobuf" => Protocol::Http,
             Some((name, other)) => {
                 let why = format!("{name} is {other:?}; use grpc or http/protobuf");
-                return Err(ExportError { what: signal.what(), endpoint: url, why });
+                return Err(ExportError {
+                    what: signal.what(),
+                    endpoint: url,
+                    why,
+                    retry_after: None,
+                });
             }
         };
         let url = match protocol {
@@ -148,7 +153,12 @@ impl Destination {
                 Ok(millis) => Duration::from_millis(millis),
                 Err(_) => {
                     let why = format!("{name} is {text:?}; use a number of milliseconds");
-                    return Err(ExportError { what: signal.what(), endpoint: url, why });
+                    return Err(ExportError {
+                        what: signal.what(),
+                        endpoint: url,
+                        why,
+                        retry_after: None,
+                    });
                 }
             },
         };
@@ -158,7 +168,7 @@ impl Destination {
     /// Creates the error for a failed export to this backend.
     pub(super) fn failed(&self, why: &dyn Display) -> ExportError {
         let endpoint = self.url.clone();
-        ExportError { what: self.signal.what(), endpoint, why: why.to_string() }
+        ExportError { what: self.signal.what(), endpoint, why: why.to_string(), retry_after: None }
     }
 }
 

@@ -31,6 +31,8 @@ pub struct ExportError {
     pub endpoint: String,
     /// The reason for the failure.
     pub why: String,
+    /// The delay that the backend has requested before the next request.
+    pub retry_after: Option<std::time::Duration>,
 }
 
 /// The part of a request that a backend has rejected permanently. It must not be sent again.

@@ -17,6 +17,8 @@ use super::{ExportOutcome, ExportTraceServiceRequest, SpanBackend, SpanMetrics};
 const MAX_EXPORTS: usize = 4;
 /// The delays after failed requests.
 const EXPORT_BACKOFF: Backoff = Backoff::from_millis(250, 10_000);
+/// The longest delay that the backend can request.
+const MAX_REQUESTED_DELAY: Duration = Duration::from_secs(300);
 /// Maximum time for which waiting spans delay the exit of an agent.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Minimum interval between the agent's warnings about the backend.
@@ -27,7 +29,8 @@ pub(super) struct Outbox {
     backend: Arc<dyn SpanBackend>,
     pub metrics: SpanMetrics,
     queue: Mutex<SpanQueue>,
-    last_warning: Mutex<Option<Instant>>,
+    last_retry_warning: Mutex<Option<Instant>>,
+    last_loss_warning: Mutex<Option<Instant>>,
     /// Wakes a task that waits for a batch.
     added: Notify,
     /// Signals that spans were accepted or lost.
@@ -48,7 +51,8 @@ impl SpanDelivery {
             backend,
             metrics,
             queue: Mutex::default(),
-            last_warning: Mutex::default(),
+            last_retry_warning: Mutex::default(),
+            last_loss_warning: Mutex::default(),
             added: Notify::new(),
             settled: Notify::new(),
             stopping: Notify::new(),
@@ -94,7 +98,10 @@ impl Outbox {
         let dropped = lock(&self.queue).push(batch);
         self.settle(0, dropped);
         if dropped > 0 {
-            self.warn("too many spans wait for the tracing backend, so some are lost");
+            warn(
+                &self.last_loss_warning,
+                "too many spans wait for the tracing backend, so some are lost",
+            );
         }
         self.added.notify_one();
     }
@@ -112,19 +119,21 @@ impl Outbox {
             match self.export(&batch).await {
                 ExportOutcome::Accepted => self.settle(batch.spans, 0),
                 ExportOutcome::Rejected { count, message } => {
-                    self.warn(&message);
+                    warn(&self.last_loss_warning, &message);
                     let lost = count.min(batch.spans);
                     self.settle(batch.spans - lost, lost);
                 }
-                ExportOutcome::Unavailable { message } => {
-                    self.warn(&format!("{message}; will retry"));
+                ExportOutcome::Unavailable { message, retry_after } => {
+                    warn(&self.last_retry_warning, &format!("{message}; will retry"));
                     self.metrics.span_failures.inc();
+                    let requested = retry_after.unwrap_or_default().min(MAX_REQUESTED_DELAY);
+                    tokio::select! {
+                        () = sleep(delays.next_delay().max(requested)) => {}
+                        () = stopping => delays.reset(),
+                    }
                     // The backend may only fail for this batch, so the others get their turn first.
                     self.enqueue(batch);
-                    tokio::select! {
-                        () = sleep(delays.next_delay()) => continue,
-                        () = stopping => {}
-                    }
+                    continue;
                 }
             }
             delays.reset();
@@ -147,13 +156,14 @@ impl Outbox {
         self.metrics.spans_waiting.dec_by((accepted + lost).cast_signed());
         self.settled.notify_one();
     }
+}
 
-    fn warn(&self, message: &str) {
-        let mut last = lock(&self.last_warning);
-        if last.is_none_or(|last| last.elapsed() >= WARNING_INTERVAL) {
-            *last = Some(Instant::now());
-            tracing::warn!("cannot forward the spans of a step: {message}");
-        }
+/// Logs a problem, unless the time in `last` shows that a similar one was logged recently.
+fn warn(last: &Mutex<Option<Instant>>, message: &str) {
+    let mut last = lock(last);
+    if last.is_none_or(|last| last.elapsed() >= WARNING_INTERVAL) {
+        *last = Some(Instant::now());
+        tracing::warn!("cannot forward the spans of a step: {message}");
     }
 }
 
@@ -185,10 +195,12 @@ mod tests {
             _: &'a ExportTraceServiceRequest,
             count: u64,
         ) -> BoxFuture<'a, ExportOutcome> {
-            let message = String::new();
+            let (message, retry_after) = (String::new(), None);
             Box::pin(std::future::ready(match count {
-                _ if !self.is_up.load(Ordering::Relaxed) => ExportOutcome::Unavailable { message },
-                FAILING => ExportOutcome::Unavailable { message },
+                _ if !self.is_up.load(Ordering::Relaxed) => {
+                    ExportOutcome::Unavailable { message, retry_after }
+                }
+                FAILING => ExportOutcome::Unavailable { message, retry_after },
                 REJECTED => ExportOutcome::Rejected { count, message },
                 _ => ExportOutcome::Accepted,
             }))
@@ -213,7 +225,7 @@ mod tests {
             let received = Instant::now();
             delivery.outbox.add(Batch { sender, request: Box::default(), spans, received });
         }
-        wait_until(|| metrics.span_failures.get() >= MAX_EXPORTS as u64).await;
+        wait_until(|| metrics.span_failures.get() >= batches.len() as u64).await;
         backend.is_up.store(true, Ordering::Relaxed);
         (delivery, metrics)
     }

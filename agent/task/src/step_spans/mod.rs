@@ -70,7 +70,11 @@ pub enum ExportOutcome {
     /// The backend has permanently rejected `count` spans, and accepted the others.
     Rejected { count: u64, message: String },
     /// The request has failed, and can be repeated.
-    Unavailable { message: String },
+    Unavailable {
+        message: String,
+        /// The delay that the backend has requested.
+        retry_after: Option<std::time::Duration>,
+    },
 }
 
 /// The counters of a [`SpanForwarder`]. Clones share their values.

@@ -30,7 +30,10 @@ impl SpanBackend for OtlpBackend {
                 Ok(Some(Rejection { count, error })) => {
                     ExportOutcome::Rejected { count, message: error.to_string() }
                 }
-                Err(error) => ExportOutcome::Unavailable { message: error.to_string() },
+                Err(error) => ExportOutcome::Unavailable {
+                    message: error.to_string(),
+                    retry_after: error.retry_after,
+                },
             }
         })
     }
