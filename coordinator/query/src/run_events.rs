@@ -84,7 +84,11 @@ impl RunFilter {
             names.is_empty() || name.is_some_and(|name| names.contains(name))
         };
         let repository = run.origin.as_ref().and_then(|origin| origin.repository.as_ref());
-        allows(&self.pipelines, run.pipeline_name.as_ref())
+        // Lists of runs show the pipeline of a repository as `REPOSITORY/PIPELINE`.
+        let qualified = repository.zip(run.pipeline_name.as_ref());
+        let qualified = qualified.map(|(repository, pipeline)| format!("{repository}/{pipeline}"));
+        (allows(&self.pipelines, run.pipeline_name.as_ref())
+            || allows(&self.pipelines, qualified.as_ref()))
             && allows(&self.repositories, repository)
             && self.labels.matches(|key| run.labels.get(key).map(String::as_str))
     }
@@ -157,7 +161,10 @@ mod tests {
     use super::*;
 
     fn is_selected(matcher: &mut RunMatcher, kind: &str, mut event: Value) -> bool {
-        let request = SubscribeRequest { pipelines: vec!["ci".to_owned()], ..Default::default() };
+        let request = SubscribeRequest {
+            pipelines: vec!["ci".to_owned(), "shop/docs".to_owned()],
+            ..Default::default()
+        };
         event["kind"] = kind.into();
         event["seq"] = 1.into();
         event["time"] = "2026-01-02T03:04:05.678Z".into();
@@ -175,6 +182,14 @@ mod tests {
         assert!(is_selected(&mut matcher, "task-end", json!({})));
         assert!(is_selected(&mut matcher, "run-end", keys));
         assert!(matcher.started.is_empty());
+    }
+
+    #[test]
+    fn a_pipeline_can_have_the_name_of_its_repository_as_a_prefix() {
+        for (repository, is_expected) in [("shop", true), ("web", false)] {
+            let keys = json!({"pipelineName": "docs", "origin": {"repository": repository}});
+            assert_eq!(is_selected(&mut RunMatcher::default(), "run-start", keys), is_expected);
+        }
     }
 
     #[test]
