@@ -101,6 +101,26 @@ async fn a_repository_is_selected_only_for_callers_who_can_read_its_namespace() 
 }
 
 #[tokio::test]
+async fn the_follower_of_a_run_learns_of_its_deletion() {
+    let server = Server::start(Limits::default()).await;
+    let run = server.submit("default", &pipeline_run("ci", &["t"])).await;
+    let mut stream = open(&server, &format!("run={run}&follow=true")).await;
+    stream.read_exact(&mut [0]).await.unwrap();
+    let path = "/apis/tekton.dev/v1/namespaces/default/pipelineruns/ci";
+    let mut deletion = TcpStream::connect(server.address).await.unwrap();
+    deletion
+        .write_all(format!("DELETE {path} HTTP/1.0\r\nhost: 127.0.0.1\r\n\r\n").as_bytes())
+        .await
+        .unwrap();
+    let mut text = String::new();
+    let read = stream.read_to_string(&mut text);
+    tokio::time::timeout(std::time::Duration::from_secs(30), read).await.unwrap().unwrap();
+    let last: Value = serde_json::from_str(text.lines().last().unwrap()).unwrap();
+    assert_eq!(last["cancellation"]["cause"], "deletion", "{text}");
+    server.stop().await;
+}
+
+#[tokio::test]
 async fn an_invalid_filter_is_an_error_that_names_it() {
     let server = Server::start(Limits::default()).await;
     for (query, code, name) in [

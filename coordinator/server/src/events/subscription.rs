@@ -27,6 +27,8 @@ use super::record_selector::{BATCH_BYTES, RecordSelector, read_records};
 use super::run_start::find_run_keys;
 use super::stream_limits::CountedStream;
 
+/// The time for which the stream of a deleted run waits until its last events are visible.
+const LAST_EVENTS_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of ranges of the event log that are read at once.
 const MAX_RANGES_PER_READ: usize = 256;
 
@@ -97,6 +99,9 @@ struct Cursor<B> {
     /// The run of the record `next`, if the matcher needs its start. The next read searches for it,
     /// because formatting must not lock the index of runs.
     unknown_run: Option<RunId>,
+    /// The time at which the stream has found that its run is deleted. The run then has no index, so
+    /// the stream searches the whole log for its last events.
+    deleted_at: Option<Instant>,
     /// The number of events that the filter's limit still allows.
     remaining: u64,
     seq: u64,
@@ -154,6 +159,7 @@ impl<B: EventBuffer> Subscription<B> {
             remaining: filter.limit.unwrap_or(u64::MAX),
             matcher: RunMatcher::default(),
             unknown_run: None,
+            deleted_at: None,
             filter,
             next,
             ranges: VecDeque::new(),
@@ -354,8 +360,21 @@ impl<B: EventBuffer> Cursor<B> {
         }
         let ranges = self.next_ranges(visible)?;
         let Some((first, _)) = ranges.first() else {
+            let is_over = match self.run_is_over(visible) {
+                Err(fault) if fault.code() == codes::NOT_FOUND_RUN && self.filter.follow => {
+                    let Some(deleted_at) = self.deleted_at else {
+                        self.deleted_at = Some(Instant::now());
+                        return Ok(Some(Vec::new()));
+                    };
+                    if deleted_at.elapsed() > LAST_EVENTS_TIMEOUT {
+                        return Err(fault);
+                    }
+                    false
+                }
+                is_over => is_over?,
+            };
             self.next = self.next.max(visible + 1);
-            self.has_ended = self.run_is_over(visible)? || !self.filter.follow;
+            self.has_ended = is_over || !self.filter.follow;
             return Ok(None);
         };
         let records = match read_records(&self.source, &ranges) {
@@ -392,7 +411,9 @@ impl<B: EventBuffer> Cursor<B> {
         if self.next > visible {
             return Ok(Vec::new());
         }
-        let Some(run) = self.filter.run else { return Ok(vec![(self.next, visible)]) };
+        let Some(run) = self.filter.run.filter(|_| self.deleted_at.is_none()) else {
+            return Ok(vec![(self.next, visible)]);
+        };
         while self.ranges.front().is_some_and(|(_, last)| *last < self.next) {
             self.ranges.pop_front();
         }
