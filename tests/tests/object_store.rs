@@ -85,6 +85,9 @@ fn agents_exchange_their_files_through_the_bucket() {
         cluster.gateway.take_requests();
         cluster.run(&check_on("a2", name));
         let mut requests = cluster.gateway.take_requests();
+        // Depending on timing, the presence of a chunk is checked once or twice.
+        let mut checked = std::collections::BTreeSet::new();
+        requests.retain(|request| !request.starts_with("HEAD ") || checked.insert(request.clone()));
         requests.retain(|request| !request.contains("/probes/"));
         requests
     });
