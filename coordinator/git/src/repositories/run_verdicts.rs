@@ -11,12 +11,14 @@ use tenon_proto::control::v1::Run;
 use tenon_proto::run_name::RunName;
 use tenon_service::run_records::find_failure_cause;
 use tenon_service::{ReadState as _, blocking, to_api_run};
-use tokio::time::{Duration, timeout};
+use tokio::time::{Duration, Instant, sleep, timeout_at};
 
 use crate::GitService;
 
 /// The longest time to wait until the last events of an ended run can be read.
-const EVENTS_TIMEOUT: Duration = Duration::from_secs(2);
+const EVENTS_TIMEOUT: Duration = Duration::from_secs(10);
+/// The interval at which an ended run is read again until its last events are recorded.
+const RECORD_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Returns the status of a run. If the run lacks a Secret, a non-empty `secret_help` replaces the
 /// command that stores one.
@@ -25,14 +27,23 @@ pub(super) async fn read_verdict(
     id: RunId,
     secret_help: String,
 ) -> Result<Verdict> {
-    let index = handle.state()?.index.clone();
-    let Some(record) = blocking(move || Ok(index.get(id)?)).await? else {
-        return Ok(Verdict::new(CommitState::Cancelled, "the run was deleted"));
+    // A result is stored only once, and its description needs the events of the failed step. A run
+    // has its status a moment before they are recorded, and they become visible still later.
+    let deadline = Instant::now() + EVENTS_TIMEOUT;
+    let record = loop {
+        let index = handle.state()?.index.clone();
+        let Some(record) = blocking(move || Ok(index.get(id)?)).await? else {
+            return Ok(Verdict::new(CommitState::Cancelled, "the run was deleted"));
+        };
+        if record.summary.ended.is_none() || record.objects.is_some() || Instant::now() >= deadline
+        {
+            break record;
+        }
+        sleep(RECORD_INTERVAL).await;
     };
     if let Some(last) = record.objects {
-        // A result is stored only once, and its description needs the events of the failed step.
         let mut visible = handle.state()?.events().visible();
-        let _ = timeout(EVENTS_TIMEOUT, visible.wait_for(|newest| *newest >= last)).await;
+        let _ = timeout_at(deadline, visible.wait_for(|newest| *newest >= last)).await;
     }
     blocking(move || describe_run(&handle, id, &to_api_run(&record), &secret_help)).await
 }
