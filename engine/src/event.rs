@@ -18,6 +18,7 @@ pub use crate::event_context::{ArtifactUpload, EventOrigin};
 use crate::event_schema::ParamValues;
 use crate::preparation::Preparation;
 use crate::report::WorkspaceUse;
+use crate::run_warnings::RunWarning;
 use crate::task_cache::CacheUse;
 use crate::test_summary::TestSummary;
 use crate::usage::ResourceUsage;
@@ -298,6 +299,10 @@ pub struct Event {
     #[schemars(with = "Option<ParamValues>")]
     #[schemars(extend("x-kinds" = ["run-*"]))]
     pub params: Option<BTreeMap<String, ParamValue>>,
+    /// The warnings that the starter of the run has got, such as about a field without an effect.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(extend("x-kinds" = ["run-start"]))]
+    pub warnings: Vec<RunWarning>,
     /// For a run, the time from its submission to its start. For an attempt, the time that it
     /// waited for its latest agent, for an executor, or for an identical cached task.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -398,6 +403,7 @@ impl Event {
             origin: None,
             labels: None,
             params: None,
+            warnings: Vec::new(),
             queued_ms: None,
             claim_wait_ms: None,
             after: Vec::new(),

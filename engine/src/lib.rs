@@ -40,6 +40,7 @@ pub mod rerun;
 pub mod resolved;
 mod run;
 pub mod run_context;
+pub mod run_warnings;
 mod runs;
 pub mod shared;
 mod state;

@@ -10,10 +10,11 @@ use tenon_tekton::budget::Budget;
 use tenon_tekton::k8s::ObjectMeta;
 use tenon_tekton::v1::{ParamSpec, ParamValue};
 
-use crate::event::{Event, EventOrigin};
+use crate::event::{Event, EventOrigin, Kind};
 use crate::event_buffer::non_empty;
 use crate::origin::{BRANCH_PREFIX, StarterKind};
 use crate::resolved::task_run_reference;
+use crate::run_warnings::RunWarning;
 use crate::{RunId, RunObject, Submission, Time, VerifiedOrigin, trace_state};
 
 /// The maximum size of one label or param in an event, in bytes.
@@ -62,6 +63,9 @@ pub struct RunContext {
     /// Whether the run belongs to `tenon run`, which deletes the snapshots of claims when it exits.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_local: bool,
+    /// See [`Submission::add_warning`].
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<RunWarning>,
 }
 
 /// The details of a commit, as Git reports them.
@@ -104,7 +108,8 @@ impl Submission {
     }
 
     /// Copies the labels and params of the run into its context, if it has one. Labels and default
-    /// values of its Pipeline or Task are included. `mask` removes secrets from a text.
+    /// values of its Pipeline or Task are included. `mask` removes secrets from a text, and is
+    /// also applied to the warnings.
     pub fn collect_labels_and_params(&mut self, mask: impl Fn(&mut String)) {
         let Some(mut context) = self.context.take() else { return };
         let (metadata, declared) = self.definition();
@@ -131,6 +136,11 @@ impl Submission {
                 }
             }
         }
+        if context.generation < Some(17) {
+            // An older coordinator would store the event without them.
+            context.warnings.clear();
+        }
+        context.warnings.iter_mut().for_each(|warning| mask(&mut warning.message));
         self.context = Some(context);
     }
 
@@ -259,6 +269,9 @@ impl RunDescription {
         event.params = non_empty_map(&self.context.params);
         event.truncated = self.context.is_truncated;
         event.queued_ms = self.queued_ms;
+        if event.kind == Kind::RunStart {
+            event.warnings.clone_from(&self.context.warnings);
+        }
     }
 }
 

@@ -5,6 +5,9 @@
 
 use crate::failed_start;
 
+/// What a cluster adds to the warning that an object is not in the files.
+pub const NONE_STORED: &str = ", and the cluster has none stored in the run's namespace";
+
 /// The reasons of Tekton and Kubernetes, each with its description for a status without a message.
 const REASONS: &[(&str, &str)] = &[
     ("Succeeded", ""),

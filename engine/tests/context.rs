@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 use tenon_engine::artifacts::SavedArtifact;
+use tenon_engine::event::Kind;
 use tenon_engine::origin::{MAIN_BRANCH_LABEL, Starter, StarterKind};
 use tenon_engine::report::{Outcome, Report};
 use tenon_engine::run_context::{CommitContext, RunContext};
@@ -180,6 +181,34 @@ fn secrets_are_masked_in_the_names_of_labels_and_params() {
         json!([context.labels, context.params]),
         json!([{"team/***": "b"}, {"my-***": "a"}])
     );
+}
+
+/// Runs a pipeline with these warnings, and returns the messages that `run-start` has kept.
+fn kept_warnings(generation: u32, messages: &[String]) -> Vec<String> {
+    let mut submission = pipeline(json!({"tasks": [task("t", &[], json!({}))]}));
+    submission.context.get_or_insert_default().generation = Some(generation);
+    for message in messages {
+        submission.add_warning("ignored/field", message.clone());
+    }
+    submission.collect_labels_and_params(|text| *text = text.replace("secret", "***"));
+    let sim = finish(submission);
+    assert_eq!(of_kind(&sim, "run-end")[0].get("warnings"), None);
+    let start = sim.events.iter().find(|event| event.kind == Kind::RunStart).unwrap();
+    start.warnings.iter().map(|warning| warning.message.clone()).collect()
+}
+
+#[test]
+fn the_start_of_a_run_keeps_each_warning_once_and_masks_it() {
+    let messages = ["a secret".to_owned(), "a secret".to_owned(), "secret".repeat(1000)];
+    let too_long = "a warning with the code ignored/field is too long to be stored";
+    assert_eq!(kept_warnings(17, &messages), ["a ***", too_long]);
+    assert_eq!(kept_warnings(16, &messages), [""; 0]);
+}
+
+#[test]
+fn the_start_of_a_run_says_that_it_omits_warnings() {
+    let messages: Vec<String> = (0..100).map(|number| number.to_string()).collect();
+    assert_eq!(kept_warnings(17, &messages)[31..], ["31", "this run has more than 32 warnings"]);
 }
 
 #[test]

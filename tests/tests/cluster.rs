@@ -127,6 +127,29 @@ fn submissions_with_a_key_are_one_run_and_can_be_left_alone() {
 }
 
 #[test]
+fn warnings_about_the_files_are_shown_once_and_stay_in_the_log() {
+    let yaml = pipeline(&task("one", "echo hello"))
+        + "  workspaces: [{name: unused, emptyDir: {medium: HugePages}}]\n";
+    let count = |text: &str| text.matches("has no effect in Tenon").count();
+    let check = |live: CommandOutput, ask: &dyn Fn(&[&str]) -> CommandOutput| {
+        assert_eq!((count(&live.stderr), count(&live.stdout)), (1, 0), "{}", live.stderr);
+        let listed: Value =
+            serde_json::from_str(&ask(&["runs", "list", "-o", "json"]).stdout).unwrap();
+        let id = listed[0]["id"].as_str().unwrap();
+        let logs = ask(&["logs", id]).expect(0).stdout;
+        assert!(logs.starts_with("warning: <stdin>:9:42: medium "), "{logs}");
+        assert_eq!(count(&logs), 1, "{logs}");
+        assert_eq!(count(&ask(&["runs", "show", id]).expect(0).stdout), 1);
+        let events = ask(&["logs", id, "-o", "json"]).expect(0).events();
+        assert_eq!(events[0]["warnings"][0]["code"], "ignored/field");
+    };
+    let tenon = Tenon::host();
+    check(tenon.run(&yaml, &[]).expect(0), &|args| tenon.tenon(args));
+    let fleet = Fleet::start(1);
+    check(fleet.run(&yaml, &[]).expect(0), &|args| fleet.ask(args));
+}
+
+#[test]
 fn a_run_can_be_cancelled_from_here_and_from_there() {
     let fleet = Fleet::start(1);
     let slow = pipeline(&task("slow", "echo started; sleep 600"))

@@ -35,7 +35,9 @@ use super::results::SearchIndex;
 use super::snapshot_access::parse_snapshots;
 use crate::agents::shells::Shells;
 use crate::object_cache::ObjectCache;
-use crate::runs::submission::{create_idempotency_key, parse_cache_mode, prepare_run};
+use crate::runs::submission::{
+    create_idempotency_key, keep_warnings, parse_cache_mode, prepare_run,
+};
 use crate::statistics::recent_runs::RecentRuns;
 
 /// The size, in bytes, at which a page of runs ends, even if the client has requested more runs.
@@ -176,11 +178,12 @@ impl Api {
             }
             .encode_to_vec()
         })?;
-        let (prepared, mut warnings) = self.prepare(request, &context).await?;
+        let (mut prepared, mut warnings) = self.prepare(request, &context).await?;
         let namespace = tenon_replica::history::namespace_of(&prepared.submission);
         context.caller.add_audit_detail(format!("namespace {namespace}"));
         context.caller.check_namespace(&namespace)?;
         warnings.extend(self.origin_warnings(&prepared.submission).await);
+        keep_warnings(&warnings, &mut prepared.submission);
         let origin = self.manual_origin(&context.caller, &namespace);
         let snapshots = parse_snapshots(prepared.submission.snapshots());
         self.pass_snapshots(snapshots, &namespace, &context).await?;

@@ -18,7 +18,7 @@ mod status;
 mod test_reports;
 mod unsaved_files;
 mod verdict;
-mod warnings;
+pub(crate) mod warnings;
 
 pub(crate) use test_reports::RequiredReports;
 

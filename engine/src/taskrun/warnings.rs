@@ -8,10 +8,10 @@ use crate::codes::{AGENT_WARNING, CLAIM_LOST, CLAIM_MISSING, SERVICE_ACCOUNT_MIS
 use crate::event::{Event, Kind};
 use crate::report::truncate;
 
-/// The maximum number of warnings that are stored for one attempt.
-const MAX_WARNINGS: u32 = 32;
+/// The maximum number of warnings that are stored for one attempt, or for the start of a run.
+pub(crate) const MAX_WARNINGS: u32 = 32;
 /// The maximum length of a stored warning, in bytes.
-const MAX_WARNING_BYTES: usize = 2 << 10;
+pub(crate) const MAX_WARNING_BYTES: usize = 2 << 10;
 
 impl TaskRunState {
     /// Creates the event for an agent's warning about the current attempt.

@@ -40,6 +40,15 @@ pub fn write_event_line(event: &Event, tasks: &Tasks, style: Style, out: &mut St
     out.push('\n');
 }
 
+/// Appends a line for each warning that the starter of a run has got.
+pub fn write_run_warnings(event: &Event, style: Style, out: &mut String) {
+    for warning in &event.warnings {
+        let text = format!("warning: {}", remove_control_characters(&warning.message, false));
+        out.push_str(&style.paint(Paint::WARN, &text));
+        out.push('\n');
+    }
+}
+
 fn event_text(event: &Event, tasks: &Tasks, style: Style) -> Option<String> {
     let paint = |line: &String| style.paint(Paint::WARN, &remove_control_characters(line, false));
     let warnings: Vec<String> = event.warning_lines().iter().map(paint).collect();

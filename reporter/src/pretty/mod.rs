@@ -51,8 +51,8 @@ pub struct Options {
     pub logs_only: bool,
     /// Whether to start each line with its time.
     pub timestamps: bool,
-    /// Whether the caller prints the error for a run that is rejected before any task starts. If
-    /// so, the display omits that error to avoid duplication.
+    /// Whether the caller has started the run, and prints the warnings about its files and the error
+    /// of a rejection before the first task. If so, the display omits them to avoid duplication.
     pub refusals_told: bool,
     /// Whether to omit the warnings of agents, because the caller prints them.
     pub omits_warnings: bool,
@@ -141,9 +141,14 @@ impl Pretty {
         let is_warning = !event.warning_lines().is_empty();
         let is_told = is_told || event.is_agent_warning() && self.options.omits_warnings;
         let quiet = is_told || self.options.quiet && event.kind != Kind::RunEnd;
-        if shown && !quiet && (is_warning || !self.options.logs_only) {
+        if shown && !quiet {
             let mut told = String::new();
-            event_lines::write_event_line(event, &self.tasks, self.options.style, &mut told);
+            if !self.options.refusals_told {
+                event_lines::write_run_warnings(event, self.options.style, &mut told);
+            }
+            if is_warning || !self.options.logs_only {
+                event_lines::write_event_line(event, &self.tasks, self.options.style, &mut told);
+            }
             if self.options.timestamps && !told.is_empty() {
                 self.stamp(event.time.0);
             }

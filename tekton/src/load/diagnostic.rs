@@ -164,6 +164,11 @@ impl Diagnostic {
         text
     }
 
+    /// Returns the position and the message, without the source line and the help text.
+    pub fn located_text(&self) -> String {
+        format!("{}: {}", format_position(&self.source, self.span), self.text())
+    }
+
     /// Formats the diagnostic for a terminal: position, message, the source line with a caret below
     /// the error, and the help text.
     pub fn render(&self, color: bool) -> String {

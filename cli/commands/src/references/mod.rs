@@ -87,21 +87,32 @@ pub fn prepare_runs(
         let wanted: Vec<Reference> =
             runs.iter().flat_map(|run| run.submission.unresolved()).collect();
         if wanted.is_empty() {
-            remarks.into_iter().for_each(|remark| printer.print(remark));
-            let prepared = prepared?;
+            remarks.iter().for_each(|remark| printer.print(remark.clone()));
+            let mut prepared = prepared?;
             fetching.find_unusable(prepared.iter().map(|run| &run.submission));
             if !fetching.failed.is_empty() {
                 let bundle = intake::check(&request.sources, &request.flags).bundle;
-                fetching
-                    .warnings(&bundle)
-                    .into_iter()
-                    .for_each(|it| printer.print(RequestNotice::Warning(Box::new(it))));
+                for warning in fetching.warnings(&bundle) {
+                    let remark = RequestNotice::Warning(Box::new(warning));
+                    printer.print(remark.clone());
+                    remarks.push(remark);
+                }
             }
+            prepared.iter_mut().for_each(|run| keep_warnings(&remarks, &mut run.submission));
             return Ok((prepared, draft.answers));
         }
         let secrets = secrets(runs.iter().map(|run| (&run.submission, &run.materials.secrets)));
         let known = runs.first().map(|run| &run.submission);
         fetching.fetch(wanted, known, || resolver_options::options(args, state_dir, secrets))?;
+    }
+}
+
+/// Adds the warnings that the user has seen to the events of a run.
+fn keep_warnings(remarks: &[RequestNotice], submission: &mut Submission) {
+    for remark in remarks {
+        if let RequestNotice::Warning(warning) = remark {
+            submission.add_warning(warning.code, warning.located_text());
+        }
     }
 }
 

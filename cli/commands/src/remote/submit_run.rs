@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::pin::Pin;
 
 use tenon_engine::cluster_run::CLUSTER;
+use tenon_engine::wording::NONE_STORED;
 use tenon_intake::{FetchedReference, FetchedReferencesByKey, RunRequest};
 use tenon_proto::control::v1::{
     CancelRunRequest, Detail, GetRunObjectsRequest, GetRunRequest, ManifestFile, ParamValue,
@@ -125,9 +126,7 @@ pub async fn submit_runs(
 /// Prints a warning of the cluster about a remote reference that it cannot resolve.
 fn print_warning(warning: &Detail) {
     let Detail { file, line, column, message, .. } = warning;
-    terminal::remark(&format!(
-        "warning: {file}:{line}:{column}: {message}, and the cluster has none stored in the run's namespace"
-    ));
+    terminal::remark(&format!("warning: {file}:{line}:{column}: {message}{NONE_STORED}"));
 }
 
 /// Creates the request that submits one run. The caller adds the workspaces. `run` is the index of

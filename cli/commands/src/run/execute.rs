@@ -77,14 +77,16 @@ fn start_runtime() -> Result<tokio::runtime::Runtime, Failure> {
     })
 }
 
-async fn run_all(settings: &RunSettings, prepared: Vec<PreparedRun>) -> Result<Exit, Failure> {
+async fn run_all(settings: &RunSettings, mut prepared: Vec<PreparedRun>) -> Result<Exit, Failure> {
     let signals = Signals::listen()?;
     let external_requests = ExternalRequests::listen()?;
     let is_looking = settings.args.on_failure.on_failure == OnFailureChoice::Shell;
     let failure_shells: Option<Arc<FailureShells>> = is_looking.then(Arc::default);
     let mut config = backend_config(settings, &prepared)?;
     if settings.args.backend != BackendChoice::Cluster {
-        prepared.iter().try_for_each(|run| check_rights(&run.submission, &config.policy))?;
+        prepared
+            .iter_mut()
+            .try_for_each(|run| check_rights(&mut run.submission, &config.policy))?;
     }
     config.on_failure =
         failure_shells.clone().map(|failure_shells| failure_shells as Arc<dyn OnFailure>);

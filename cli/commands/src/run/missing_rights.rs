@@ -14,8 +14,8 @@ use crate::exit::{Exit, Failure};
 use crate::terminal;
 
 /// Fails if the run would fail because this machine refuses one of its tasks. Only warns about a
-/// task that may be skipped, or whose failure is ignored.
-pub fn check_rights(submission: &Submission, policy: &Policy) -> Result<(), Failure> {
+/// task that may be skipped, or whose failure is ignored, and adds that warning to the run.
+pub fn check_rights(submission: &mut Submission, policy: &Policy) -> Result<(), Failure> {
     // A single TaskRun needs no early check, because the agent refuses it before anything runs.
     let RunObject::PipelineRun(run) = &submission.run else { return Ok(()) };
     let key = submission.run_reference().map(|reference| reference.key());
@@ -25,7 +25,7 @@ pub fn check_rights(submission: &Submission, policy: &Policy) -> Result<(), Fail
     let tasks = || pipeline.tasks.iter().chain(&pipeline.finally);
     // Images are not checked here, because their names often contain unresolved variables.
     let policy = Policy { images: Vec::new(), ..policy.clone() };
-    let mut refusals = Vec::new();
+    let (mut refusals, mut warnings) = (Vec::new(), Vec::new());
     for task in tasks() {
         let Some(pod) = known_pod(submission, &run.spec, task) else { continue };
         let Err(refusal) = policy.check(&pod) else { continue };
@@ -33,10 +33,14 @@ pub fn check_rights(submission: &Submission, policy: &Policy) -> Result<(), Fail
         let may_lack_results = tasks().any(is_optional) && tasks().any(uses_results);
         if is_optional(task) || may_lack_results || submission.rerun.is_some() {
             let (name, why) = (&task.name, refusal.message);
-            terminal::note(&format!("warning: the task {name:?} will fail if it runs: {why}"));
+            warnings.push(format!("the task {name:?} will fail if it runs: {why}"));
         } else {
             refusals.push(format!("the task {:?} cannot run: {}", task.name, refusal.message));
         }
+    }
+    for warning in warnings {
+        terminal::note(&format!("warning: {warning}"));
+        submission.add_warning(REJECTION_REASON, warning);
     }
     if refusals.is_empty() {
         return Ok(());

@@ -8,6 +8,7 @@ use serde::Serialize;
 use tenon_engine::directory_cache::DirectoryCacheUse;
 use tenon_engine::event::{MatrixCell, Status};
 use tenon_engine::plan::QUOTA_REASON_PREFIX;
+use tenon_engine::run_warnings::RunWarning;
 use tenon_engine::wording::{MissingSecret, describe};
 use tenon_engine::{Event, Kind, SEPARATE_WORKSPACES};
 use tenon_proto::control::v1::{LogLine, LogMarksRequest, Run, TaskExplanation};
@@ -248,6 +249,8 @@ pub struct TaskHistory {
     /// The reason in the latest `run-queued` event.
     pub queued_reason: Option<String>,
     pub critical_path: CriticalPath,
+    /// The warnings in `run-start`.
+    run_warnings: Vec<RunWarning>,
 }
 
 impl TaskHistory {
@@ -268,7 +271,8 @@ impl TaskHistory {
         self.critical_path.add_event(event);
         match event.kind {
             Kind::RunQueued => return self.queued_reason.clone_from(&event.reason),
-            Kind::RunStart | Kind::RunEnd => return,
+            Kind::RunStart => return self.run_warnings.clone_from(&event.warnings),
+            Kind::RunEnd => return,
             _ => {}
         }
         let Some(task) = event.task.clone() else { return };
@@ -350,10 +354,14 @@ impl TaskHistory {
         }
     }
 
-    /// Lists the warnings, the cache misses, the uncached results and the cached directories of the
-    /// tasks.
+    /// Lists the warnings of the run, and the warnings, the cache misses, the uncached results and
+    /// the cached directories of its tasks.
     pub fn format_notes(&self) -> String {
         let mut text = String::new();
+        for warning in &self.run_warnings {
+            let message = remove_control_characters(&warning.message, false);
+            text.push_str(&terminal::indent_text(&format!("warning: {message}"), 0));
+        }
         for task @ TaskState { explanation, matrix, caches, .. } in &self.tasks {
             let name = label(&explanation.task, matrix.as_ref(), terminal::size().columns);
             let of_caches = caches.result_lines.iter().chain(&caches.directory_lines).cloned();
