@@ -143,6 +143,12 @@ impl RecordCursor {
         }
     }
 
+    /// Moves back before the record that `next` has just returned, whose payload has this length.
+    pub fn step_back(&mut self, payload_length: usize) {
+        self.at -= HEADER_SIZE + payload_length;
+        self.next_index -= 1;
+    }
+
     fn parse_next(&mut self) -> Result<CursorItem, Error> {
         loop {
             let ahead = &self.buffer[self.at..];

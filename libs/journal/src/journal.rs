@@ -5,8 +5,8 @@
 //! Concurrent callers of `sync` wait for `writer`. The first one writes and syncs everything that
 //! is buffered, so that the others have nothing left to do.
 //!
-//! Lock order: `maintenance`, then `writer`, then `state`. `read_cursors` is never held together
-//! with another lock.
+//! Lock order: `maintenance`, then `writer`, then `state`. No lock is taken while `read_cursors` is
+//! held.
 //!
 //! Invariants:
 //! - `durable_next <= file_next <= next`
@@ -134,6 +134,15 @@ impl Segment {
     pub fn add_seek_point(&mut self, index: u64, offset: u64) {
         if self.seek_points.last().is_none_or(|(_, last)| offset >= last + MIN_SEEK_DISTANCE) {
             self.seek_points.push((index, offset));
+        }
+    }
+
+    /// Adds the seek points of `other` that follow the known ones, if both describe the same file.
+    pub fn add_seek_points_of(&mut self, other: &Segment) {
+        if self.file == other.file {
+            for (index, offset) in &other.seek_points {
+                self.add_seek_point(*index, *offset);
+            }
         }
     }
 

@@ -4,12 +4,15 @@
 //! After each range, the journal stores the cursor: an open file with the data that was read ahead.
 //! A call that continues at this position can use it. All cursors are removed when stored records
 //! change.
+//!
+//! With [`Verify::Tail`](crate::Verify::Tail), older segments have no seek points after a restart.
+//! The journal therefore also keeps those that a call finds while it searches for its first record.
 
 use std::sync::{Arc, MutexGuard};
 
 use crate::Error;
 use crate::cursor::RecordCursor;
-use crate::journal::{Journal, Shared, lock};
+use crate::journal::{Journal, Segment, Shared, lock};
 use crate::reader::Reader;
 
 /// Maximum number of cached read cursors. Each cursor holds a read-ahead buffer of a few hundred
@@ -64,17 +67,25 @@ impl Journal {
             Reader::with_shared(Arc::clone(&self.shared), from, Some(until)).with_cursor(cursor);
         let mut records = Vec::new();
         let mut bytes = 0;
+        let mut excess = None;
         while bytes < max_bytes || records.is_empty() {
             let Some(record) = reader.next()? else { break };
             bytes += record.payload.len();
             if bytes > max_bytes && !records.is_empty() {
-                // The cursor is already behind the next record, so it is not stored.
-                return Ok(records);
+                excess = Some(record.payload.len());
+                break;
             }
             records.push((record.index, record.payload.to_vec()));
         }
+        let (cursor, passed) = reader.into_parts();
+        if let Some(passed) = passed {
+            self.shared.keep_seek_points(&passed, removals);
+        }
         let mut read_cursors = self.shared.read_cursors();
-        if let Some(cursor) = reader.into_cursor().filter(|_| read_cursors.removals == removals) {
+        if let Some(mut cursor) = cursor.filter(|_| read_cursors.removals == removals) {
+            if let Some(length) = excess {
+                cursor.step_back(length);
+            }
             if read_cursors.cursors.len() >= MAX_CURSORS {
                 read_cursors.cursors.remove(0);
             }
@@ -106,6 +117,17 @@ impl Journal {
 }
 
 impl Shared {
+    /// Stores the seek points that a reader has found, unless stored records may have changed in the
+    /// meantime. `removals` is the value of [`ReadCursors::removals`] from before the reading.
+    fn keep_seek_points(&self, passed: &Segment, removals: u64) {
+        // A change is either in progress and holds this lock, or has ended and was counted.
+        let Ok(_maintenance) = self.maintenance.try_lock() else { return };
+        if self.read_cursors().removals == removals {
+            let mut state = lock(&self.state);
+            state.segments.iter_mut().for_each(|segment| segment.add_seek_points_of(passed));
+        }
+    }
+
     /// Locks and returns the stored cursors.
     pub fn read_cursors(&self) -> MutexGuard<'_, ReadCursors> {
         lock(&self.read_cursors)

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use crate::cursor::{CursorItem, RecordCursor, find_block};
 use crate::disk::{self, Disk};
-use crate::journal::{Shared, lock};
+use crate::journal::{Segment, Shared, lock};
 use crate::segment::{self, SegmentFile, SegmentHeader};
 use crate::watch::DirectoryWatch;
 use crate::{Error, frame};
@@ -38,6 +38,8 @@ pub struct Reader {
     /// Set if the file ends with an incomplete record. Holds the record's offset, and the file
     /// length at the time it was found.
     unfinished: Option<(u64, u64)>,
+    /// The seek points that the reader has passed on the way to its first record.
+    passed: Option<Segment>,
 }
 
 impl Reader {
@@ -56,6 +58,7 @@ impl Reader {
             until: None,
             watch: None,
             unfinished: None,
+            passed: None,
         })
     }
 
@@ -70,6 +73,7 @@ impl Reader {
             until,
             watch: None,
             unfinished: None,
+            passed: None,
         }
     }
 
@@ -79,9 +83,10 @@ impl Reader {
         Reader { cursor, ..self }
     }
 
-    /// Returns the open file and its buffer, which another reader can reuse.
-    pub(crate) fn into_cursor(self) -> Option<RecordCursor> {
-        self.cursor
+    /// Returns what other readers can reuse: the open file with its buffer, and the seek points that
+    /// this reader has found.
+    pub(crate) fn into_parts(self) -> (Option<RecordCursor>, Option<Segment>) {
+        (self.cursor, self.passed)
     }
 
     /// Returns the index of the record that `next` will return.
@@ -107,7 +112,13 @@ impl Reader {
                 return Ok(None);
             };
             match cursor.next()? {
-                CursorItem::Record(_) if cursor.next_index() <= self.next => {}
+                CursorItem::Record(_) if cursor.next_index() <= self.next => {
+                    if !cursor.segment().sealed {
+                        let new = || Segment::new(cursor.segment().clone());
+                        let passed = self.passed.get_or_insert_with(new);
+                        passed.add_seek_point(cursor.next_index(), cursor.offset());
+                    }
+                }
                 CursorItem::Record(payload) => {
                     self.next = cursor.next_index();
                     break payload;

@@ -7,5 +7,6 @@ mod crash;
 mod damage;
 mod disk;
 mod model;
+mod read_costs;
 mod simulated;
 mod support;
