@@ -46,7 +46,7 @@ pub async fn measure(setting: &Setting) -> Result<Vec<Figure>> {
     cluster.kill(0);
     cluster.spawn(0)?;
     cluster.wait_until_ready(0).await?;
-    let port = cluster.port(0);
+    let (port, peak_of_start) = (cluster.port(0), cluster.peak_resident(0)?);
     let (events, jq_seconds) = block_in_place(|| measure_jq(port))?;
     eprintln!("jq needs {jq_seconds:.2} s for {events} events");
     let mut figures = Vec::new();
@@ -63,6 +63,8 @@ pub async fn measure(setting: &Setting) -> Result<Vec<Figure>> {
         let name = format!("{events} events, {query}: CPU time relative to jq");
         figures.push(Figure::new(name, median(times) / jq_seconds, "×", Goal::AtMost(MAX_SHARE)));
     }
+    let name = format!("peak resident memory of the start with {runs} runs");
+    figures.push(Figure::new(name, peak_of_start, "MB", Goal::None));
     let name = format!("peak resident memory while serving {events} events");
     figures.push(Figure::new(name, cluster.peak_resident(0)?, "MB", Goal::AtMost(MAX_MEGABYTES)));
     Ok(figures)
