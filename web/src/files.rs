@@ -270,6 +270,8 @@ mod tests {
     fn every_file_in_the_directory_page_is_embedded() {
         let mut on_disk = BTreeSet::new();
         names_below(Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/page")), "", &mut on_disk);
+        // Only the type checker reads these files.
+        on_disk.retain(|name| !name.ends_with(".d.ts"));
         let listed: BTreeSet<String> = EMBEDDED.iter().map(|file| file.name.to_owned()).collect();
         assert_eq!(listed, on_disk);
     }

@@ -45,7 +45,7 @@ pub fn check(is_selected: impl Fn(&Path) -> bool, ask: bool) -> Result {
     for (language, files) in scripts {
         println!("    {language:?} files: {}", files.len());
         let results = match language {
-            Language::JavaScript => check_javascript(&files, ask)?,
+            Language::JavaScript => check_javascript(&files)?,
             Language::Python => check_python(&files, ask)?,
             Language::Shell => {
                 debian_packages::install_missing(ask, &[("shellcheck", "shellcheck")])?;
@@ -57,8 +57,8 @@ pub fn check(is_selected: impl Fn(&Path) -> bool, ask: bool) -> Result {
     if errors.is_empty() { Ok(()) } else { Err(errors.join("\n    ")) }
 }
 
-fn check_javascript(files: &[PathBuf], ask: bool) -> Result<Vec<Result>> {
-    web::install_npm_packages(ask)?;
+fn check_javascript(files: &[PathBuf]) -> Result<Vec<Result>> {
+    web::install_npm_packages()?;
     let biome = web::test_folder()?.join("node_modules/.bin/biome");
     let mut lint = command(&biome.to_string_lossy(), ["lint", "--error-on-warnings"]);
     lint.args(make_absolute(files));
@@ -67,7 +67,7 @@ fn check_javascript(files: &[PathBuf], ask: bool) -> Result<Vec<Result>> {
     let is_in_page = |file: &Path| file.parent() == Some(Path::new("web/page"));
     let sources = make_absolute(files.iter().filter(|file| !is_test(file) && !is_in_page(file)));
     if !sources.is_empty() {
-        let mut tsc = web::create_test_command("node", ["node_modules/typescript/bin/tsc"])?;
+        let mut tsc = web::create_test_command("node", [web::TYPE_CHECKER, "--ignoreConfig"])?;
         tsc.args(["--allowJs", "--checkJs", "--noEmit", "--strict", "--skipLibCheck"]);
         tsc.args(["--target", "es2023", "--module", "preserve", "--types", "node"]).args(sources);
         results.push(run(tsc));

@@ -12,6 +12,10 @@ use crate::features;
 use crate::timings::Step;
 use crate::workspace::crate_folder;
 
+/// The type checker, relative to [`test_folder`]. The package `typescript` stays at version 5, because
+/// openapi-typescript uses its API.
+pub const TYPE_CHECKER: &str = "node_modules/typescript-7/bin/tsc";
+
 /// Returns the folder that contains the tests of the web page.
 pub fn test_folder() -> Result<PathBuf> {
     Ok(crate_folder("tenon-tests")?.join("web"))
@@ -24,7 +28,7 @@ pub fn create_test_command<const N: usize>(program: &str, args: [&str; N]) -> Re
     Ok(test)
 }
 
-/// Installs the tools for testing the web page: Chromium, Node.js and npm packages. Installed tools
+/// Installs the tools for testing the web page: Chromium and npm packages. Installed tools
 /// are kept.
 pub fn install_test_tools(ask: bool) -> Result {
     // The headless shell needs much less processor time than the full browser.
@@ -39,12 +43,14 @@ pub fn install_test_tools(ask: bool) -> Result {
         eprintln!("cannot install {shell}, so the tests use chromium: {error}");
         debian_packages::install_missing(ask, &[("chromium", "chromium")])?;
     }
-    install_npm_packages(ask)
+    install_npm_packages()
 }
 
-/// Installs Node.js and the npm packages for tests and lints, unless they are up to date.
-pub fn install_npm_packages(ask: bool) -> Result {
-    debian_packages::install_missing(ask, &[("node", "nodejs"), ("npm", "npm")])?;
+/// Installs the npm packages for tests and lints, unless they are up to date.
+pub fn install_npm_packages() -> Result {
+    if !is_installed("npm") {
+        return Err("cannot find npm; install Node.js 26 or later".to_owned());
+    }
     let folder = test_folder()?;
     let lock_file = folder.join("package-lock.json");
     let lock = std::fs::read(&lock_file)
@@ -55,7 +61,7 @@ pub fn install_npm_packages(ask: bool) -> Result {
         return Ok(());
     }
     let step = Step::start("npm packages");
-    read_output(create_test_command("npm", ["ci"])?)?;
+    read_output(create_test_command("npm", ["ci", "--engine-strict"])?)?;
     std::fs::write(&installed_file, lock)
         .map_err(|error| format!("cannot write {}: {error}", installed_file.display()))?;
     step.finish();
@@ -68,7 +74,7 @@ pub fn check(variables: &[(&str, OsString)]) -> Result {
     let openapi = repository().join("docs/openapi.json").display().to_string();
     let generator = "node_modules/openapi-typescript/bin/cli.js";
     read_output(create_test_command("node", [generator, &openapi, "--output", "openapi.d.ts"])?)?;
-    run(create_test_command("node", ["node_modules/typescript/bin/tsc", "--project", "."])?)?;
+    run(create_test_command("node", [TYPE_CHECKER, "--project", "."])?)?;
     // The tests mostly wait for the browser, so two files run at the same time. The timeout for
     // each file is ten minutes.
     let options =

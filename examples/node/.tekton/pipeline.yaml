@@ -20,7 +20,7 @@ spec:
         workspaces:
           - name: source
         stepTemplate:
-          image: node:24
+          image: node:26
           workingDir: $(workspaces.source.path)
         steps:
           - name: install

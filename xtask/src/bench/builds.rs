@@ -51,7 +51,7 @@ fn node_build(testbed: &Testbed, backend: Backend, goal: f64) -> Result<Measure>
         baseline.arg("--volume").arg(format!("{}:{target}", source.display()));
     }
     baseline.args(["--env", "NODE_EXTRA_CA_CERTS=/certificates.pem", "--workdir", "/project"]);
-    baseline.arg(format!("{}/library/node:24", testbed.registry().address));
+    baseline.arg(format!("{}/library/node:26", testbed.registry().address));
     baseline.args(["sh", "-c", &NODE_COMMANDS.join(" && ")]);
     let name = format!("warm build of the Node.js example on `{}`", backend.name());
     compare(&name, tenon_run(testbed, backend, &project), baseline, goal)

@@ -52,7 +52,7 @@ const IMAGES: [Image; 11] = [
         patterns: &["*/buildpack-deps:*"],
     },
     Image { stage: "python", name: "library/python:3.13", patterns: &["*/python:*"] },
-    Image { stage: "node", name: "library/node:24", patterns: &["*/node:*"] },
+    Image { stage: "node", name: "library/node:26", patterns: &["*/node:*"] },
     Image { stage: "rust", name: "library/rust:1", patterns: &["*/rust:*"] },
     Image { stage: "golang", name: "library/golang:1", patterns: &["*/golang:*"] },
     Image { stage: "gcc", name: "library/gcc:15", patterns: &["*/gcc:*"] },
