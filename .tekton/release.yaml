@@ -73,7 +73,7 @@ spec:
             - *clone
             # The C library of this image determines the oldest system on which the release runs.
             - name: package
-              image: docker.io/library/rust:1.95-bookworm
+              image: docker.io/library/rust:1.100-bookworm
               workingDir: /workspace/source
               env: [{name: PREBUILT_URL, value: $(params.prebuilt-url)}]
               script: |

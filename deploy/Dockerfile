@@ -1,6 +1,6 @@
 # Builds an image that only contains a static tenon, the public CA certificates, and /tmp:
 #   docker build -f deploy/Dockerfile -t tenon .
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 WORKDIR /src
 COPY . .
 # With an explicit target, the flags only apply to tenon, and not to build scripts.

@@ -6,6 +6,7 @@
 use std::io;
 use std::sync::Arc;
 
+use tenon_trust::tls::crypto_provider;
 use tenon_trust::tls::{self, ExpectedCoordinator, TrustAnchor};
 use tenon_trust::{COORDINATOR, Fingerprint, Identity};
 use tokio::net::TcpStream;
@@ -15,7 +16,6 @@ use tokio_rustls::rustls::client::danger::{
     HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
 };
 use tokio_rustls::rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use tokio_rustls::rustls::crypto::ring::default_provider;
 use tokio_rustls::rustls::crypto::{
     WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature,
 };
@@ -164,7 +164,7 @@ impl Verifier {
     fn new(trusted: Bundle, accepts_coordinators: bool) -> Verifier {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(trusted.iter().cloned());
-        let algorithms = default_provider().signature_verification_algorithms;
+        let algorithms = crypto_provider().signature_verification_algorithms;
         Verifier { trusted, roots, accepts_coordinators, algorithms }
     }
 }

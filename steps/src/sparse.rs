@@ -45,7 +45,12 @@ impl SparseFile {
                 "map" => {
                     let numbers: Vec<u64> =
                         value.split(',').map(number).collect::<Result<_, _>>()?;
-                    sparse.sections = numbers.chunks_exact(2).map(|it| (it[0], it[1])).collect();
+                    sparse.sections = numbers
+                        .as_chunks()
+                        .0
+                        .iter()
+                        .map(|&[start, length]| (start, length))
+                        .collect();
                 }
                 _ => {}
             }

@@ -437,7 +437,8 @@ pub fn binary() -> PathBuf {
         return path.into();
     }
     let test = std::env::current_exe().unwrap();
-    let profile = test.parent().and_then(Path::parent).unwrap();
+    // Cargo puts a test in `PROFILE/build/PACKAGE/HASH/out`.
+    let profile = test.ancestors().nth(5).unwrap();
     let binary = profile.join("tenon");
     assert!(
         binary.exists(),

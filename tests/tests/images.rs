@@ -35,8 +35,10 @@ fn write_archive(directory: &Path) {
         "mkdir -p files/home; head -c 1000000 /dev/zero > files/home/data; chmod 555 files/home
          tar -C files --numeric-owner --owner 1000 --group 1000 -cf layer.tar home",
     );
-    let diff_id =
-        format!("sha256:{:x}", Sha256::digest(fs::read(directory.join("layer.tar")).unwrap()));
+    let diff_id = format!(
+        "sha256:{}",
+        hex::encode(Sha256::digest(fs::read(directory.join("layer.tar")).unwrap()))
+    );
     let manifest =
         json!([{"Config": "config.json", "RepoTags": ["app:1"], "Layers": ["layer.tar"]}]);
     fs::write(

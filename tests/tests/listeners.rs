@@ -2,7 +2,7 @@
 
 use std::process::{Command, Stdio};
 
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use serde_json::Value;
 use sha2::Sha256;
 use tenon_tests::{Tenon, finish, wait_until};
@@ -70,7 +70,8 @@ fn a_listener_needs_a_signature_or_a_token_until_an_operator_opens_it() {
     };
     let submitter = bearer("submitter", "default");
     let mac = Hmac::<Sha256>::new_from_slice(b"open-sesame").unwrap().chain_update(PUSH);
-    let signature = format!("X-Hub-Signature-256: sha256={:x}", mac.finalize().into_bytes());
+    let signature =
+        format!("X-Hub-Signature-256: sha256={}", hex::encode(mac.finalize().into_bytes()));
     for (listener, header, status) in [
         ("github", &*signature, "202"),
         ("github", &submitter, "401"),

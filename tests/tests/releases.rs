@@ -17,7 +17,7 @@ fn repository() -> &'static Path {
 }
 
 fn sha256(content: &[u8]) -> String {
-    format!("{:x}", Sha256::digest(content))
+    hex::encode(Sha256::digest(content))
 }
 
 /// Runs a command with `input` as its standard input, and waits until it ends.

@@ -90,7 +90,7 @@ pub async fn run_program_of_image(
     };
     let created = docker.create_container(None::<CreateContainerOptions>, body).await?;
     let ended = match docker.start_container(&created.id, None::<StartContainerOptions>).await {
-        Ok(()) => wait_for_exit(docker, &created.id).await,
+        Ok(_) => wait_for_exit(docker, &created.id).await,
         Err(error) => Err(error),
     };
     let options = RemoveContainerOptionsBuilder::default().force(true).build();

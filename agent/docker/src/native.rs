@@ -7,7 +7,8 @@ use std::time::{Duration, SystemTime};
 
 use bollard::Docker;
 use bollard::query_parameters::{
-    CreateImageOptionsBuilder, ListImagesOptionsBuilder, RemoveImageOptionsBuilder,
+    CreateImageOptionsBuilder, InspectImageOptions, ListImagesOptionsBuilder,
+    RemoveImageOptionsBuilder,
 };
 use futures_util::{TryStreamExt as _, stream};
 use tenon_task::failure::Failure;
@@ -48,7 +49,7 @@ pub async fn ensure(docker: &Docker) -> Result<String, Failure> {
     });
     let (programs, key) = found.await.map_err(|error| image_failure(&error))?;
     let name = format!("{IMAGE_NAME}:{key}");
-    match docker.inspect_image(&name).await {
+    match docker.inspect_image(&name, None::<InspectImageOptions>).await {
         Ok(_) => return Ok(name),
         Err(error) if error::http_status(&error) == Some(404) => {}
         Err(error) => return Err(daemon_failure(&error)),

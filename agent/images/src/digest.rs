@@ -32,7 +32,7 @@ impl Digest {
     }
 
     pub(crate) fn finish(hasher: Sha256) -> Digest {
-        Digest(format!("{PREFIX}{:x}", hasher.finalize()))
+        Digest(format!("{PREFIX}{}", hex::encode(hasher.finalize())))
     }
 
     pub(crate) fn hex(&self) -> &str {

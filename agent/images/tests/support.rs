@@ -12,7 +12,7 @@ use tenon_backoff::Backoff;
 use tenon_images::{Image, ImageStore, Ownership, Platform, PullPolicy, Result, StoreOptions};
 
 pub fn digest(bytes: &[u8]) -> String {
-    format!("sha256:{:x}", Sha256::digest(bytes))
+    format!("sha256:{}", hex::encode(Sha256::digest(bytes)))
 }
 
 pub fn gzip(bytes: &[u8]) -> Vec<u8> {

@@ -440,7 +440,7 @@ impl<'a> FollowedAttempt<'a> {
                     true => What::SidecarStarted(SidecarStarted { sidecar: name }),
                     false => What::StepStarted(StepStarted { step: name }),
                 };
-                (time_ms, what, Some(marked).filter(|_| !self.known_output.contains_key(&index)))
+                (time_ms, what, (!self.known_output.contains_key(&index)).then_some(marked))
             }
             RecordEvent::Output { index, time_ms, lines, chunk, marked } => {
                 let output = (time_ms, lines, chunk);

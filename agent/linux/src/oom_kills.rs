@@ -34,7 +34,7 @@ impl OomBaseline {
 
 fn claim(assigned: &AtomicU64, start: u64, now: u64) -> bool {
     let next = |assigned: u64| Some(assigned.max(start) + 1).filter(|next| *next <= now);
-    assigned.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next).is_ok()
+    assigned.try_update(Ordering::Relaxed, Ordering::Relaxed, next).is_ok()
 }
 
 /// Returns the number of kills in the innermost group that contains this process and counts them.

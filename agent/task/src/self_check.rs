@@ -87,7 +87,7 @@ async fn run_step(
     command: &[&str],
     outer: &Cancel,
 ) -> Result<String, TestFailure> {
-    let run_id = ulid::Ulid::new().to_string();
+    let run_id = ulid::Ulid::generate().to_string();
     let attempt = AttemptId { run_id, task_run: TASK_NAME.to_owned(), attempt: 1, placement: 1 };
     let key = attempt_key(&attempt);
     let task = TaskInvocation {

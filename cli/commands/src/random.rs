@@ -7,7 +7,7 @@ use crate::terminal;
 /// Returns 64 random bits.
 pub fn random() -> u64 {
     // The random part of a ULID has 80 bits from a generator that the kernel has seeded.
-    Ulid::new().random() as u64
+    Ulid::generate().random() as u64
 }
 
 /// Returns a new ID that contains the current time and random bits.

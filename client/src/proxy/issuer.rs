@@ -4,11 +4,11 @@
 use std::io;
 use std::sync::Arc;
 
+use tenon_trust::tls::crypto_provider;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::rustls::client::danger::{
     HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
 };
-use tokio_rustls::rustls::crypto::ring::default_provider;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio_rustls::rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error as TlsError, SignatureScheme,
@@ -38,7 +38,7 @@ impl Proxy {
 
     /// Starts another TLS handshake without credentials, and aborts it when the certificate arrives.
     async fn fetch_issuer(&self, name: ServerName<'static>) -> Option<String> {
-        let config = ClientConfig::builder_with_provider(Arc::new(default_provider()))
+        let config = ClientConfig::builder_with_provider(Arc::new(crypto_provider()))
             .with_safe_default_protocol_versions()
             .ok()?
             .dangerous()
@@ -94,6 +94,6 @@ impl ServerCertVerifier for IssuerReader {
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        default_provider().signature_verification_algorithms.supported_schemes()
+        crypto_provider().signature_verification_algorithms.supported_schemes()
     }
 }

@@ -131,7 +131,7 @@ impl Proxy {
         if authority.contains(['/', '?', '#']) || authority.matches('@').count() > 1 {
             return None;
         }
-        let matcher = Matcher::builder().all(format!("http://{authority}")).build();
+        let matcher = Matcher::builder().all(format!("http://{authority}")).build_strict().ok()?;
         let intercept = matcher.intercept(&target)?;
         let uri = intercept.uri();
         let has_valid_port = uri.port_u16().is_some() || uri.authority()?.as_str() == uri.host()?;

@@ -148,5 +148,5 @@ fn check_resolved((_, prepared): (RequestDraft, PreparedRun)) -> Result<Prepared
 
 #[expect(clippy::cast_possible_truncation, reason = "64 of the 80 random bits are sufficient")]
 fn random() -> u64 {
-    ulid::Ulid::new().random() as u64
+    ulid::Ulid::generate().random() as u64
 }

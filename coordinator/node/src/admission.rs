@@ -247,7 +247,7 @@ fn check_settings(at: &ObjectPath, object: &Value) -> Result<(), Status> {
 
 fn new_object_values(now: Time) -> NewObjectValues {
     // Each ULID contains 80 random bits.
-    let [one, other] = [(); 2].map(|()| ulid::Ulid::new().random());
+    let [one, other] = [(); 2].map(|()| ulid::Ulid::generate().random());
     NewObjectValues {
         now: Timestamp::from_millisecond(now.0).unwrap_or_default(),
         random: (one << 64 | other & u128::from(u64::MAX)).to_le_bytes(),

@@ -227,7 +227,7 @@ async fn lists_can_be_filtered_and_read_in_pages() {
     even.sort();
     even.reverse();
     assert_eq!(found, even);
-    let prefix = node.get(&format!("/v1/runs?idPrefix={}", &ids[3])).await.json();
+    let prefix = node.get(&format!("/v1/runs?idPrefix={}", ids[3])).await.json();
     assert_eq!(prefix["runs"].as_array().unwrap().len(), 1);
     stop(&mut nodes).await;
 }

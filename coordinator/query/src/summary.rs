@@ -329,7 +329,7 @@ impl Unit {
             Unit::Week => begin(seconds + 3 * DAY, 7 * DAY) - 3 * DAY,
             Unit::Month | Unit::Year => {
                 let time = jiff::Timestamp::from_second(seconds).unwrap_or_default();
-                let date = time.to_zoned(jiff::tz::TimeZone::UTC).date();
+                let date = time.to_zoned_datetime(jiff::tz::TimeZone::UTC).date();
                 let days = match self {
                     Unit::Month => i64::from(date.day()) - 1,
                     _ => i64::from(date.day_of_year()) - 1,

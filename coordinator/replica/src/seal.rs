@@ -86,7 +86,7 @@ impl SealKey {
         if text.len() != 64 {
             return Err(SealError::File);
         }
-        for (byte, digits) in key.iter_mut().zip(text.chunks_exact(2)) {
+        for (byte, digits) in key.iter_mut().zip(text.as_chunks::<2>().0) {
             let digits = std::str::from_utf8(digits).map_err(|_| SealError::File)?;
             *byte = u8::from_str_radix(digits, 16).map_err(|_| SealError::File)?;
         }
@@ -155,20 +155,20 @@ impl SealKey {
     /// [`SealKey::open_bytes`] needs the same `name`.
     pub fn seal_bytes(&self, name: &str, bytes: &[u8]) -> Result<Vec<u8>> {
         let SealKey(random) = SealKey::random()?;
-        let nonce = &random[..NONCE_BYTES];
+        let nonce = Nonce::from_fn(|at| random[at]);
         let payload = Payload { msg: bytes, aad: name.as_bytes() };
         let sealed = self
             .cipher()
-            .encrypt(Nonce::from_slice(nonce), payload)
+            .encrypt(&nonce, payload)
             .expect("ChaCha20-Poly1305 encrypts anything below 256 GiB, and this is far smaller");
-        Ok([nonce, &sealed].concat())
+        Ok([&nonce[..], &sealed].concat())
     }
 
     /// Decrypts data that [`SealKey::seal_bytes`] has encrypted with the same `name`.
     pub fn open_bytes(&self, name: &str, sealed: &[u8]) -> Result<Vec<u8>, SealError> {
-        let (nonce, sealed) = sealed.split_at_checked(NONCE_BYTES).ok_or(SealError::Other)?;
+        let (nonce, sealed) = sealed.split_first_chunk::<NONCE_BYTES>().ok_or(SealError::Other)?;
         let payload = Payload { msg: sealed, aad: name.as_bytes() };
-        self.cipher().decrypt(Nonce::from_slice(nonce), payload).map_err(|_| SealError::Other)
+        self.cipher().decrypt(&Nonce::from(*nonce), payload).map_err(|_| SealError::Other)
     }
 
     /// Decrypts a text that [`SealKey::seal_text`] has encrypted with the same `name`.
@@ -181,13 +181,13 @@ impl SealKey {
     }
 
     fn cipher(&self) -> ChaCha20Poly1305 {
-        ChaCha20Poly1305::new(Key::from_slice(&self.0))
+        ChaCha20Poly1305::new(&Key::from(self.0))
     }
 }
 
 fn derive_nonce(parts: &[&[u8]]) -> Nonce {
     let hash = parts.iter().fold(Sha256::new(), Sha256::chain_update).finalize();
-    *Nonce::from_slice(&hash[..NONCE_BYTES])
+    Nonce::from_fn(|at| hash[at])
 }
 
 /// Returns the fingerprint of the key with which a backup was encrypted, or `None` if the backup

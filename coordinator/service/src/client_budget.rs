@@ -131,7 +131,7 @@ impl RequestCharge {
         }
         let growth = bytes.saturating_sub(self.bytes);
         let add = |used: usize| Some(used + growth).filter(|total| *total <= limit);
-        self.budget.request_bytes.fetch_update(Ordering::SeqCst, Ordering::SeqCst, add).map_err(
+        self.budget.request_bytes.try_update(Ordering::SeqCst, Ordering::SeqCst, add).map_err(
             |_| {
                 let message = format!(
                     "the requests of this client that are in progress exceed the limit of {limit} \

@@ -118,7 +118,7 @@ impl TaskRunState {
             return AttemptChange::None;
         }
         let lost = TaskRunOutcome { kind: TaskRunOutcomeKind::Infra, reason, message };
-        self.conclude_with_verdict(ctx, time, Some(&lost).filter(|_| !has_verdict))
+        self.conclude_with_verdict(ctx, time, (!has_verdict).then_some(&lost))
     }
 
     /// Ends the attempt with Tekton's verdict. If `last` is given, no retry is followed, and `last` is

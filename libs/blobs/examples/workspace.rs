@@ -207,7 +207,7 @@ fn content(seed: u64, size: usize) -> Vec<u8> {
     let mut numbers = vec![0; 4096];
     while content.len() < size {
         random.0.fill(&mut numbers);
-        for pair in numbers.chunks_exact(2) {
+        for pair in numbers.as_chunks::<2>().0 {
             content.extend_from_slice(&words[usize::from(pair[0]) * usize::from(pair[1]) / 16]);
             content.push(if pair[1] % 11 == 0 { b'\n' } else { b' ' });
         }

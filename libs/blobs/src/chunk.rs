@@ -80,7 +80,7 @@ impl FromStr for ChunkId {
             return Err(InvalidId);
         }
         let mut id = [0; 32];
-        for (byte, pair) in id.iter_mut().zip(digits.chunks_exact(2)) {
+        for (byte, pair) in id.iter_mut().zip(digits.as_chunks::<2>().0) {
             let digit = |digit: u8| char::from(digit).to_digit(16).ok_or(InvalidId);
             *byte = (digit(pair[0])? * 16 + digit(pair[1])?) as u8;
         }

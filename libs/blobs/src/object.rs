@@ -375,7 +375,7 @@ mod tests {
             assert_eq!(store.missing(&[one.id, two.id]).unwrap(), [two.id]);
             assert_eq!(store.get(&[two.id]).unwrap_err().code(), "blobs/missing-chunk");
             store.put(std::slice::from_ref(&two)).unwrap();
-            assert_eq!(store.get(&[two.id, one.id]).unwrap(), [two.clone(), one.clone()]);
+            assert_eq!(store.get(&[two.id, one.id]).unwrap(), [two, one]);
         }
     }
 

@@ -197,7 +197,7 @@ fn child() {
     let home = PathBuf::from(std::env::var_os("BLOBS_CHILD").expect("the parent test sets it"));
     let store = LocalStore::open(&home.join("store"), 0).unwrap();
     let live = Duration::ZERO;
-    for round in 0.. {
+    for round in 0..u64::MAX {
         let saved = save(&home.join("a"), &store, None, &options()).unwrap();
         std::fs::write(home.join("saved.new"), saved.id.to_string()).unwrap();
         std::fs::rename(home.join("saved.new"), home.join("saved")).unwrap();

@@ -385,8 +385,9 @@ mod tests {
         let planned_times = schedule.planned_times().unwrap();
         let next = |after: &i64| planned_times.next_after(*after).unwrap();
         let planned = std::iter::successors(next(&start), next);
-        let local = planned
-            .map(|planned| Timestamp::from_millisecond(planned).unwrap().to_zoned(zone.clone()));
+        let local = planned.map(|planned| {
+            Timestamp::from_millisecond(planned).unwrap().to_zoned_datetime(zone.clone())
+        });
         let of_day = local.take_while(|local| local.date() == midnight.date());
         of_day.map(|local| local.strftime("%H:%M%:z").to_string()).collect::<Vec<_>>().join(" ")
     }

@@ -3,7 +3,6 @@
 use std::fmt;
 use std::sync::{Arc, PoisonError, RwLock};
 
-use rustls::crypto::ring;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
@@ -32,7 +31,7 @@ impl Identity {
         let chain = vec![pem_to_der(certificate)?, authority_der.clone()];
         let private = PrivateKeyDer::from_pem_slice(key.as_bytes())
             .map_err(|_| Error::Key("the text is not a PEM private key".to_owned()))?;
-        let certified_key = CertifiedKey::from_der(chain, private, &ring::default_provider())
+        let certified_key = CertifiedKey::from_der(chain, private, &crate::tls::crypto_provider())
             .map_err(|error| Error::Key(error.to_string()))?;
         Ok(Identity {
             authority_pem: authority.to_owned(),

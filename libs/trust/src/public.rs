@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use rustls::client::verify_server_name;
-use rustls::crypto::ring;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::server::{ClientHello, ParsedCertificate};
@@ -72,7 +71,7 @@ fn read_certified_key(certificate: &Path, key: &Path) -> Result<Arc<CertifiedKey
     }
     let private = PrivateKeyDer::from_pem_slice(&text(key)?)
         .map_err(|_| Error::Key(format!("{} is not a PEM private key", key.display())))?;
-    CertifiedKey::from_der(chain, private, &ring::default_provider())
+    CertifiedKey::from_der(chain, private, &crate::tls::crypto_provider())
         .map(Arc::new)
         .map_err(|error| Error::Key(format!("{}: {error}", key.display())))
 }

@@ -5,7 +5,7 @@ use crate::error::{Error, Result};
 /// Returns `N` cryptographically secure random bytes from the operating system.
 pub fn bytes<const N: usize>() -> Result<[u8; N]> {
     let mut bytes = [0; N];
-    let provider = rustls::crypto::ring::default_provider();
+    let provider = crate::tls::crypto_provider();
     provider.secure_random.fill(&mut bytes).map_err(|_| Error::Random)?;
     Ok(bytes)
 }
@@ -22,7 +22,7 @@ pub fn unhex<const N: usize>(text: &str) -> Option<[u8; N]> {
         return None;
     }
     let mut bytes = [0; N];
-    for (byte, pair) in bytes.iter_mut().zip(digits.chunks_exact(2)) {
+    for (byte, pair) in bytes.iter_mut().zip(digits.as_chunks::<2>().0) {
         if !pair.iter().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f')) {
             return None;
         }

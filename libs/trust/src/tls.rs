@@ -19,6 +19,15 @@ use crate::identity::{Identity, SharedIdentity};
 use crate::public::PublicCertificate;
 use crate::token::Fingerprint;
 
+/// Returns the cryptographic algorithms for TLS connections and random numbers.
+#[expect(
+    deprecated,
+    reason = "ring lacks post-quantum algorithms, but builds much faster than aws-lc"
+)]
+pub fn crypto_provider() -> CryptoProvider {
+    ring::default_provider()
+}
+
 /// The certificate authority that a client trusts when it connects to a cluster.
 #[derive(Clone, Debug)]
 pub enum TrustAnchor {
@@ -52,7 +61,7 @@ pub fn client(
     identity: Option<&Identity>,
     expect: ExpectedCoordinator,
 ) -> Result<ClientConfig> {
-    let provider = Arc::new(ring::default_provider());
+    let provider = Arc::new(crypto_provider());
     let verifier = CoordinatorVerifier {
         anchor,
         expect,
@@ -98,7 +107,7 @@ pub fn server(
     identity: &SharedIdentity,
     public: Option<Arc<PublicCertificate>>,
 ) -> Result<ServerConfig> {
-    let provider = Arc::new(ring::default_provider());
+    let provider = Arc::new(crypto_provider());
     let mut roots = RootCertStore::empty();
     roots.add(identity.current().authority().clone()).map_err(tls_error)?;
     let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider.clone())

@@ -4,12 +4,12 @@ use std::sync::{Arc, Mutex};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::ring;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{
     ClientConfig, ClientConnection, DigitallySignedStruct, ServerConfig, ServerConnection,
     SignatureScheme,
 };
+use tenon_trust::tls::crypto_provider;
 use tenon_trust::tls::{ExpectedCoordinator, TrustAnchor, client, server};
 use tenon_trust::{
     Authority, Certificate, Identity, Millis, PublicCertificate, SharedIdentity, SigningRequest,
@@ -285,6 +285,6 @@ impl ServerCertVerifier for RecordingVerifier {
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        ring::default_provider().signature_verification_algorithms.supported_schemes()
+        crypto_provider().signature_verification_algorithms.supported_schemes()
     }
 }

@@ -6,11 +6,20 @@ use crate::Proxies;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 
+/// Returns the cryptographic algorithms for connections to external servers.
+#[expect(
+    deprecated,
+    reason = "ring lacks post-quantum algorithms, but builds much faster than aws-lc"
+)]
+pub(crate) fn crypto_provider() -> rustls::crypto::CryptoProvider {
+    rustls::crypto::ring::default_provider()
+}
+
 /// Installs the crypto provider for TLS. reqwest is built without a default provider, so call this
 /// before any library creates its own HTTP client.
 pub fn install_tls_provider() {
     // An error means that the provider is already installed.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = crypto_provider().install_default();
 }
 
 /// Returns a builder with Tenon's TLS provider, proxies, user agent and connection timeout, for

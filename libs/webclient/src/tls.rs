@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::ring::default_provider;
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
@@ -41,7 +40,7 @@ impl TlsSettings {
         let parsed = parse_certificates(certificate).zip(PrivateKeyDer::from_pem_slice(key).ok());
         let (chain, key) = parsed
             .ok_or_else(|| invalid("the client certificate or its key is not in PEM format"))?;
-        let identity = CertifiedKey::from_der(chain, key, &default_provider())
+        let identity = CertifiedKey::from_der(chain, key, &crate::setup::crypto_provider())
             .map_err(|error| invalid(&format!("the client certificate is not usable: {error}")))?;
         self.identity = Some(Arc::new(identity));
         Ok(())
@@ -58,7 +57,7 @@ impl TlsSettings {
     }
 
     pub(crate) fn client_config(&self) -> Result<ClientConfig> {
-        let provider = Arc::new(default_provider());
+        let provider = Arc::new(crate::setup::crypto_provider());
         let trusted = [MachineCertificates::current().all(), &self.authorities].concat();
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(trusted.iter().cloned());

@@ -58,9 +58,9 @@ impl AttemptTrace {
     /// Returns the spans for the time before, between and after the steps.
     fn agent_parts(&self, context: &RunContext, attempt: &Span, event: &Event) -> Vec<Span> {
         let whole = attempt.interval();
-        let steps = || self.steps.iter().map(|step| step.clamp_to(whole));
+        let steps = || self.steps.iter().map(|step| step.limit_to(whole));
         let prepared_at = event.prepared.as_ref().map_or(whole.end, |prepared| {
-            Interval::starting_at(whole.start, prepared.duration_ms).clamp_to(whole).end
+            Interval::starting_at(whole.start, prepared.duration_ms).limit_to(whole).end
         });
         let first_step = steps().map(|step| step.start).min().unwrap_or(prepared_at);
         let last_step = steps().map(|step| step.end).max().unwrap_or(prepared_at);
@@ -68,7 +68,7 @@ impl AttemptTrace {
         let after = Interval { start: last_step, end: whole.end };
         let gaps = find_gaps(whole, steps());
         let is_gap = |part: Interval| {
-            part.duration_ms() > 0 && gaps.iter().any(|gap| part.clamp_to(*gap) == part)
+            part.duration_ms() > 0 && gaps.iter().any(|gap| part.limit_to(*gap) == part)
         };
 
         let mut spans = Vec::new();
@@ -81,7 +81,7 @@ impl AttemptTrace {
             spans.extend(with_gaps(context, prepare, parts, "set up steps"));
         }
         for gap in
-            gaps.iter().map(|gap| gap.clamp_to(Interval { start: first_step, end: last_step }))
+            gaps.iter().map(|gap| gap.limit_to(Interval { start: first_step, end: last_step }))
         {
             if gap.duration_ms() > 0 {
                 spans.push(context.part(attempt, "start next step", gap));

@@ -96,7 +96,7 @@ impl RunContext {
     pub fn part_with_key(&self, parent: &Span, name: &str, interval: Interval, key: &str) -> Span {
         // The colon keeps the ID apart from those of tasks, whose names cannot contain one.
         let span_id = self.id.task_span_id(&format!(":{key}"));
-        let mut span = self.span(span_id, name, interval.clamp_to(parent.interval()));
+        let mut span = self.span(span_id, name, interval.limit_to(parent.interval()));
         span.parent = Some(parent.span_id.clone());
         let is_inherited = |name: &str| {
             matches!(name, "cicd.pipeline.task.name" | "cicd.pipeline.task.run.id")

@@ -17,7 +17,7 @@ pub(super) fn find_gaps(
     children: impl IntoIterator<Item = Interval>,
 ) -> Vec<Interval> {
     let mut children: Vec<Interval> =
-        children.into_iter().map(|child| child.clamp_to(parent)).collect();
+        children.into_iter().map(|child| child.limit_to(parent)).collect();
     // A child without duration would split a gap in two.
     children.retain(|child| child.duration_ms() > 0);
     children.sort_unstable();

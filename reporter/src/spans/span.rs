@@ -78,7 +78,7 @@ impl Interval {
     }
 
     /// Moves both ends of this interval into `outer`.
-    pub fn clamp_to(self, outer: Interval) -> Interval {
+    pub fn limit_to(self, outer: Interval) -> Interval {
         let clamp = |time: Time| time.max(outer.start).min(outer.end);
         Interval { start: clamp(self.start), end: clamp(self.end) }
     }

@@ -142,7 +142,7 @@ impl<'a> Builder<'a> {
     fn run(&mut self, parsed: &mut ParsedYaml) {
         loop {
             let event = match self.parser.next_event() {
-                None | Some(Ok((Event::StreamEnd, _))) => return,
+                None | Some(Ok((Event::StreamEnd { .. }, _))) => return,
                 Some(Ok(event)) => event,
                 Some(Err(error)) => {
                     parsed.findings.push((self.index, self.syntax(&error)));
@@ -156,11 +156,11 @@ impl<'a> Builder<'a> {
             let (event, span) = event;
             let span = self.span(&span);
             let outcome = match event {
-                Event::DocumentStart(..) => {
+                Event::DocumentStart { .. } => {
                     self.start_document();
                     Ok(())
                 }
-                Event::DocumentEnd => {
+                Event::DocumentEnd { .. } => {
                     parsed.documents.extend(self.done.take().map(|node| (self.index, node)));
                     self.index += 1;
                     Ok(())
@@ -198,24 +198,29 @@ impl<'a> Builder<'a> {
         parsed: &mut ParsedYaml,
     ) -> Result<(), YamlFinding> {
         match event {
-            Event::Scalar(text, style, anchor, tag) => {
+            Event::Scalar { value: text, style, anchor_id: anchor, tag, .. } => {
                 let [start, end] = [span.start, span.end].map(|at| (at - self.skipped) as usize);
                 let mut text = self.masked.restore(text, start, end);
-                if matches!(style, ScalarStyle::Literal | ScalarStyle::Folded) {
+                if matches!(style, ScalarStyle::Literal { .. } | ScalarStyle::Folded { .. }) {
                     parsed.blocks.insert(span.start);
                     if self.ends_without_line_break(end) && text.ends_with('\n') {
                         text.to_mut().pop();
                     }
                 }
                 let node = Node { value: self.scalar(&text, style, tag.as_deref(), span)?, span };
-                let merge = style == ScalarStyle::Plain && tag.is_none() && text == "<<";
+                let merge =
+                    matches!(style, ScalarStyle::Plain { .. }) && tag.is_none() && text == "<<";
                 self.store_anchor(anchor, &node)?;
                 self.add(node, merge, parsed)
             }
-            Event::SequenceStart(_, anchor, _) => self.open(Value::Seq(Vec::new()), span, anchor),
-            Event::MappingStart(_, anchor, _) => self.open(Value::Map(Vec::new()), span, anchor),
-            Event::SequenceEnd | Event::MappingEnd => self.close(span, parsed),
-            Event::Alias(id) => {
+            Event::SequenceStart { anchor_id, .. } => {
+                self.open(Value::Seq(Vec::new()), span, anchor_id)
+            }
+            Event::MappingStart { anchor_id, .. } => {
+                self.open(Value::Map(Vec::new()), span, anchor_id)
+            }
+            Event::SequenceEnd { .. } | Event::MappingEnd { .. } => self.close(span, parsed),
+            Event::Alias { anchor_id: id, .. } => {
                 let node = self.expand(id, span)?;
                 self.add(node, false, parsed)
             }
@@ -390,7 +395,7 @@ impl<'a> Builder<'a> {
     ) -> Result<Value, YamlFinding> {
         let core = tag.and_then(Tag::core_suffix);
         let value = match (core, style) {
-            (None, ScalarStyle::Plain) if tag.is_none() => scalar::resolve(text),
+            (None, ScalarStyle::Plain { .. }) if tag.is_none() => scalar::resolve(text),
             (None | Some("str"), _) => Ok(Value::String(text.into())),
             (Some(name), _) => scalar::resolve_as(name, text),
         };

@@ -273,16 +273,16 @@ impl SecretCollector<'_> {
             match reader.read_event() {
                 Ok(Event::Start(tag)) => {
                     found.extend(attributes(&tag));
-                    names.push(String::from_utf8_lossy(tag.local_name().as_ref()).into_owned());
+                    names.push(tag.local_name().as_ref().to_owned());
                     content.clear();
                 }
                 Ok(Event::Empty(tag)) => found.extend(attributes(&tag)),
-                Ok(Event::Text(part)) => content.push_str(&String::from_utf8_lossy(&part)),
+                Ok(Event::Text(part)) => content.push_str(&part),
                 Ok(Event::CData(part)) => {
-                    content.push_str(&quick_xml::escape::escape(String::from_utf8_lossy(&part)));
+                    content.push_str(&quick_xml::escape::escape(&*part));
                 }
                 Ok(Event::GeneralRef(name)) => {
-                    content.push_str(&format!("&{};", String::from_utf8_lossy(&name)));
+                    content.push_str(&format!("&{};", &*name));
                 }
                 Ok(Event::End(_)) => {
                     found.push((names.pop().unwrap_or_default(), unescape(&content)));
@@ -335,8 +335,8 @@ fn split_setting(line: &str) -> Option<(&str, &str)> {
 fn attributes(tag: &quick_xml::events::BytesStart<'_>) -> Vec<(String, String)> {
     let attributes = tag.html_attributes().flatten();
     let one = |attribute: quick_xml::events::attributes::Attribute<'_>| {
-        let name = String::from_utf8_lossy(attribute.key.as_ref()).into_owned();
-        (name, unescape(&String::from_utf8_lossy(&attribute.value)))
+        let name = attribute.key.as_ref().to_owned();
+        (name, unescape(&attribute.value))
     };
     attributes.map(one).collect()
 }

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use serde_json::{Value, json};
 use sha2::Sha256;
 use tokio::time::{sleep, timeout};
@@ -110,9 +110,9 @@ async fn deliver(port: u16, id: &str) -> Result<()> {
     let body = body.to_string();
     let mac =
         Hmac::<Sha256>::new_from_slice(SECRET.as_bytes()).map_err(|error| error.to_string())?;
-    let signature = mac.chain_update(&body).finalize().into_bytes();
+    let signature = hex::encode(mac.chain_update(&body).finalize().into_bytes());
     let headers = format!(
-        "X-GitHub-Event: push\r\nX-GitHub-Delivery: {id}\r\nX-Hub-Signature-256: sha256={signature:x}\r\n"
+        "X-GitHub-Event: push\r\nX-GitHub-Delivery: {id}\r\nX-Hub-Signature-256: sha256={signature}\r\n"
     );
     http::post(port, LISTENER, &headers, &body).await.map_err(|error| error.to_string())
 }

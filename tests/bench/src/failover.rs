@@ -26,7 +26,7 @@ pub async fn measure(setting: &Setting) -> Result<Vec<Figure>> {
     let client = cluster.client()?;
     let mut background = JoinSet::new();
     background.spawn(async move {
-        for number in 0.. {
+        for number in 0..u64::MAX {
             // Errors are ignored, because these runs are not measured.
             let _ = client.submit(submit_request(task_run(&format!("load-{number}")))).await;
             sleep(PAUSE).await;

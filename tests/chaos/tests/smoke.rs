@@ -1,6 +1,6 @@
 //! Short chaos tests that run with the other system tests. `cargo xtask chaos` runs the long ones.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use tenon_chaos::{Backend, Options, Work, run};
 
@@ -16,7 +16,8 @@ fn what_was_placed_again_never_acts_again() {
 
 fn survive(work: Work, users: usize) {
     let test = std::env::current_exe().expect("this test is a program");
-    let profile = test.parent().and_then(Path::parent);
+    // Cargo puts a test in `PROFILE/build/PACKAGE/HASH/out`.
+    let profile = test.ancestors().nth(5);
     let beside = profile.map(|profile| profile.join("tenon"));
     let binary = std::env::var_os("TENON_BIN").map(PathBuf::from).or(beside);
     let binary = binary.filter(|binary| binary.is_file());

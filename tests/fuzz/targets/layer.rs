@@ -48,7 +48,7 @@ fuzz_target!(|bytes: &[u8]| {
         let (name, layer) = (format!("{index}.tar"), with_checksums(layer));
         write(&name, &layer);
         names.push(name);
-        digests.push(format!("sha256:{:x}", Sha256::digest(&layer)));
+        digests.push(format!("sha256:{}", hex::encode(Sha256::digest(&layer))));
     }
     let config = json!({"rootfs": {"type": "layers", "diff_ids": digests}});
     write("config.json", config.to_string().as_bytes());

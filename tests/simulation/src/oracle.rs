@@ -318,7 +318,7 @@ impl World {
                 self.say(|| format!("node {} sees leader {leader:?} in term {term}", life.0));
                 let running = self.machines.get_mut(&life.0).and_then(|m| m.running.as_mut());
                 if let Some(running) = running {
-                    running.leads = Some(term).filter(|_| leader == Some(life.0));
+                    running.leads = (leader == Some(life.0)).then_some(term);
                 }
                 match leader {
                     Some(leader) => self.oracle.leads(leader, term),

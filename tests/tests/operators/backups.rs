@@ -112,7 +112,7 @@ impl Secured {
             "artifacts": output(&["artifacts", "list"]),
             "claims": output(&["claims", "list"]),
             "cache": output(&["cache", "list", "--tasks"]),
-            "app": format!("{:x}", <sha2::Sha256 as sha2::Digest>::digest(&app)),
+            "app": hex::encode(<sha2::Sha256 as sha2::Digest>::digest(&app)),
         })
     }
 }

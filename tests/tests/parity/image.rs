@@ -131,8 +131,10 @@ fn second_layer() -> Vec<u8> {
 
 /// Returns an archive in the format of `docker save`.
 fn create_archive(name: &str, layers: &[Vec<u8>]) -> Vec<u8> {
-    let digests: Vec<_> =
-        layers.iter().map(|layer| format!("sha256:{:x}", Sha256::digest(layer))).collect();
+    let digests: Vec<_> = layers
+        .iter()
+        .map(|layer| format!("sha256:{}", hex::encode(Sha256::digest(layer))))
+        .collect();
     let settings = json!({
         "Env": ["PATH=/bin", "HOME=", "TWICE=1", "TWICE=2=3", "EMPTY="],
         "WorkingDir": "/work/dir",

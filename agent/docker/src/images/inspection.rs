@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use bollard::errors::Error;
 use bollard::models::{ContainerCreateBody, ImageConfig, ImageInspect};
 use bollard::query_parameters::{
-    CreateContainerOptions, InspectContainerOptions, ListImagesOptions,
+    CreateContainerOptions, InspectContainerOptions, InspectImageOptions, ListImagesOptions,
     RemoveContainerOptionsBuilder,
 };
 use tenon_task::image_failure::ImageError;
@@ -17,7 +17,7 @@ use crate::{error, helper, labels};
 impl Images {
     /// Returns the image that a reference selects on this machine, regardless of who pulled it.
     pub(super) async fn inspect(&self, reference: &str) -> Result<Option<Image>, ImageError> {
-        let found = match self.docker.inspect_image(reference).await {
+        let found = match self.docker.inspect_image(reference, None::<InspectImageOptions>).await {
             Err(Error::JsonDataError { .. }) | Ok(ImageInspect { root_fs: None, .. }) => {
                 self.inspect_through_container(reference).await
             }

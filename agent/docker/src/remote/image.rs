@@ -4,7 +4,7 @@
 use std::io;
 
 use bollard::Docker;
-use bollard::query_parameters::CreateImageOptionsBuilder;
+use bollard::query_parameters::{CreateImageOptionsBuilder, InspectImageOptions};
 use futures_util::TryStreamExt as _;
 use tar::{EntryType, Header};
 use tenon_task::entrypoint_binary::{self, ENTRYPOINT_HASH};
@@ -22,7 +22,7 @@ const PROGRAM_PATH: &str = "tekton/bin/entrypoint";
 /// and returns its name.
 pub async fn ensure(docker: &Docker) -> Result<String, BackendError> {
     let name = format!("{IMAGE_NAME}:{ENTRYPOINT_HASH}");
-    match docker.inspect_image(&name).await {
+    match docker.inspect_image(&name, None::<InspectImageOptions>).await {
         Ok(_) => return Ok(name),
         Err(error) if error::http_status(&error) == Some(404) => {}
         Err(error) => return Err(import_error(&error::error_message(&error))),

@@ -107,8 +107,7 @@ fn read_oci_image(
     let name = NAME_ANNOTATIONS.iter().find_map(|key| entry.annotations.get(*key));
     let name = name.filter(|name| name.contains([':', '/'])).map(|name| ImageName::parse(name));
     let mut digest = entry.digest.clone();
-    let mut unconfirmed =
-        Some(platform).filter(|_| !(entry.has_platform() && platform.supports(entry)));
+    let mut unconfirmed = (!(entry.has_platform() && platform.supports(entry))).then_some(platform);
     for _ in 0..MAX_INDEX_DEPTH {
         match Manifest::parse(&read_blob(&digest, "the manifest")?)? {
             Manifest::Index(entries) => {

@@ -14,6 +14,8 @@ use super::select::SelectedFiles;
 const MAX_CANDIDATES: usize = 1_000;
 /// The maximum size of a coverage report in bytes. Larger reports are ignored.
 const MAX_REPORT_BYTES: u64 = 64 << 20;
+/// The number of bytes within which the root element of a Cobertura report must start.
+const MAX_PROLOGUE_BYTES: u64 = 64 << 10;
 /// The maximum number of bytes that are read from all artifacts of an attempt. An artifact that
 /// would exceed it gets no coverage.
 const MAX_TOTAL_BYTES: u64 = 256 << 20;
@@ -67,19 +69,20 @@ fn has_extension(path: &Path, extensions: &[&str]) -> bool {
 
 /// Reads the line counts from the root element of a Cobertura report.
 fn parse_cobertura(input: &mut dyn BufRead) -> Option<(u64, u64)> {
-    let (mut reader, mut buffer) = (Reader::from_reader(input), Vec::new());
+    let mut start = Vec::new();
+    input.take(MAX_PROLOGUE_BYTES).read_to_end(&mut start).ok()?;
+    // The parser refuses other encodings than UTF-8, even in a comment.
+    let start = String::from_utf8_lossy(&start);
+    let mut reader = Reader::from_str(&start);
     loop {
-        match reader.read_event_into(&mut buffer).ok()? {
+        match reader.read_event().ok()? {
             Event::Start(root) | Event::Empty(root) => {
-                let number = |name: &str| {
-                    let value = root.try_get_attribute(name).ok()??.value;
-                    std::str::from_utf8(&value).ok()?.parse().ok()
-                };
+                let number = |name: &str| root.try_get_attribute(name).ok()??.value.parse().ok();
                 let counts = number("lines-covered").zip(number("lines-valid"));
-                return counts.filter(|_| root.name().as_ref() == b"coverage");
+                return counts.filter(|_| root.name().as_ref() == "coverage");
             }
             Event::Eof => return None,
-            _ => buffer.clear(),
+            _ => {}
         }
     }
 }
@@ -116,6 +119,8 @@ mod tests {
         let report = "<?xml version=\"1.0\"?>\n<!DOCTYPE coverage SYSTEM \"coverage-04.dtd\">\n\
                       <coverage lines-valid=\"8\" lines-covered=\"6\"><packages/></coverage>";
         assert_eq!(parse(report), Some((6, 8)));
+        let in_latin_1 = b"<!-- \xe4 --><coverage lines-valid='8' lines-covered='6'/>";
+        assert_eq!(parse_cobertura(&mut &in_latin_1[..]), Some((6, 8)));
         for other in ["", "<testsuite/>", "<coverage lines-valid=\"x\"/>", "<coverage"] {
             assert_eq!(parse(other), None, "{other}");
         }

@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use hyper_util::rt::TokioIo;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::ring;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, SignatureScheme};
+use tenon_trust::tls::crypto_provider;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio_rustls::TlsConnector;
 use tonic::transport::{Endpoint, Uri};
@@ -30,7 +30,7 @@ pub async fn send_over_tls(
     host: &str,
     request: &[u8],
 ) -> io::Result<[u8; RESPONSE_HEAD_BYTES]> {
-    let provider = Arc::new(ring::default_provider());
+    let provider = Arc::new(crypto_provider());
     let schemes = provider.signature_verification_algorithms.supported_schemes();
     let config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
@@ -163,7 +163,7 @@ mod tests {
         let key = rcgen::KeyPair::generate().unwrap();
         let names = rcgen::CertificateParams::new(vec!["nobody.example".to_owned()]).unwrap();
         let certificate = names.self_signed(&key).unwrap();
-        let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+        let config = ServerConfig::builder_with_provider(Arc::new(crypto_provider()))
             .with_safe_default_protocol_versions()
             .unwrap()
             .with_no_client_auth()

@@ -89,8 +89,8 @@ impl Parser {
                 Event::Text(part) => self.add_text(&part),
                 Event::CData(part) => self.add_text(&part),
                 Event::GeneralRef(name) if self.wants_text => {
-                    let written = format!("&{};", String::from_utf8_lossy(&name));
-                    self.add_text(unescape(&written).unwrap_or(written.as_str().into()).as_bytes());
+                    let written = format!("&{};", &*name);
+                    self.add_text(&unescape(&written).unwrap_or(written.as_str().into()));
                 }
                 Event::Eof if self.depth > 0 => return Err("the document is incomplete".to_owned()),
                 Event::Eof if self.is_junit => return Ok(()),
@@ -112,24 +112,24 @@ impl Parser {
         self.suites.last().map(|suite| suite.own.failure.file.clone()).unwrap_or_default()
     }
 
-    fn add_text(&mut self, text: &[u8]) {
+    fn add_text(&mut self, text: &str) {
         if self.wants_text
             && let Some(case) = self.current()
         {
-            case.text.push_str(&String::from_utf8_lossy(text));
+            case.text.push_str(text);
         }
     }
 
     fn start_element(&mut self, tag: &BytesStart<'_>) {
         self.depth += 1;
         match tag.local_name().as_ref() {
-            b"testsuite" | b"testsuites" => self.start_suite(tag),
-            b"testcase" => {
+            "testsuite" | "testsuites" => self.start_suite(tag),
+            "testcase" => {
                 self.end_case();
                 self.is_junit = true;
                 self.case = Some(TestCase {
                     failure: named(tag, self.inherited_file()),
-                    failed: has_value(tag, b"status", &["fail", "failed", "failure", "error"]),
+                    failed: has_value(tag, "status", &["fail", "failed", "failure", "error"]),
                     skipped: is_not_run(tag),
                     ..TestCase::default()
                 });
@@ -138,18 +138,18 @@ impl Parser {
         }
     }
 
-    fn start_outcome(&mut self, name: &[u8], tag: &BytesStart<'_>) {
+    fn start_outcome(&mut self, name: &str, tag: &BytesStart<'_>) {
         let Some(case) = self.current() else { return };
         match name {
-            b"failure" | b"error" => case.failed = true,
-            b"skipped" => case.skipped = true,
-            b"flakyFailure" | b"flakyError" | b"rerunFailure" | b"rerunError" => {
+            "failure" | "error" => case.failed = true,
+            "skipped" => case.skipped = true,
+            "flakyFailure" | "flakyError" | "rerunFailure" | "rerunError" => {
                 case.retried = true;
             }
             _ => return,
         }
-        if name != b"skipped" && case.failure.message.is_empty() && case.text.is_empty() {
-            case.failure.message = attribute(tag, b"message").unwrap_or_default();
+        if name != "skipped" && case.failure.message.is_empty() && case.text.is_empty() {
+            case.failure.message = attribute(tag, "message").unwrap_or_default();
             self.wants_text = true;
         }
     }
@@ -163,20 +163,20 @@ impl Parser {
         if failure.file.len() > MAX_INHERITED_BYTES {
             failure.file.clear();
         }
-        let count = |name: &[u8]| attribute(tag, name)?.trim().parse::<u32>().ok();
+        let count = |name: &str| attribute(tag, name)?.trim().parse::<u32>().ok();
         self.suites.push(Suite {
             own: TestCase { failure, ..TestCase::default() },
-            declares_failures: count(b"failures").max(count(b"errors")) > Some(0),
+            declares_failures: count("failures").max(count("errors")) > Some(0),
             contains_failures: false,
         });
     }
 
-    fn end_element(&mut self, name: &[u8]) {
+    fn end_element(&mut self, name: &str) {
         self.depth = self.depth.saturating_sub(1);
         self.wants_text = false;
         match name {
-            b"testcase" => self.end_case(),
-            b"testsuite" | b"testsuites" => self.end_suite(),
+            "testcase" => self.end_case(),
+            "testsuite" | "testsuites" => self.end_suite(),
             _ => {}
         }
     }
@@ -255,34 +255,34 @@ fn join_message(message: &str, text: &str) -> String {
 /// Returns whether a test case was disabled or skipped, according to its attributes. GoogleTest
 /// reports such tests like this.
 fn is_not_run(case: &BytesStart<'_>) -> bool {
-    has_value(case, b"status", &["notrun", "disabled", "skipped"])
-        || has_value(case, b"result", &["suppressed", "skipped"])
+    has_value(case, "status", &["notrun", "disabled", "skipped"])
+        || has_value(case, "result", &["suppressed", "skipped"])
 }
 
-fn has_value(tag: &BytesStart<'_>, name: &[u8], values: &[&str]) -> bool {
+fn has_value(tag: &BytesStart<'_>, name: &str, values: &[&str]) -> bool {
     attribute(tag, name).is_some_and(|value| values.contains(&&*value.to_ascii_lowercase()))
 }
 
 fn named(tag: &BytesStart<'_>, suite_file: String) -> TestFailure {
-    let name = attribute(tag, b"name").unwrap_or_default();
-    let class = attribute(tag, b"classname").filter(|class| !class.is_empty());
+    let name = attribute(tag, "name").unwrap_or_default();
+    let class = attribute(tag, "classname").filter(|class| !class.is_empty());
     TestFailure {
         name: match class {
             Some(class) if !name.starts_with(&*class) => format!("{class}.{name}"),
             _ => name,
         },
-        file: attribute(tag, b"file").unwrap_or(suite_file),
-        line: attribute(tag, b"line").and_then(|line| line.trim().parse().ok()),
+        file: attribute(tag, "file").unwrap_or(suite_file),
+        line: attribute(tag, "line").and_then(|line| line.trim().parse().ok()),
         ..TestFailure::default()
     }
 }
 
-fn attribute(tag: &BytesStart<'_>, name: &[u8]) -> Option<String> {
+fn attribute(tag: &BytesStart<'_>, name: &str) -> Option<String> {
     let mut attributes = tag.html_attributes();
     // The check for repeated names takes quadratic time.
     attributes.with_checks(false);
     let attribute = attributes.flatten().find(|it| it.key.local_name().as_ref() == name)?;
-    let text = String::from_utf8_lossy(&attribute.value);
+    let text = attribute.value;
     Some(unescape(&text).unwrap_or(text.as_ref().into()).into_owned())
 }
 

@@ -98,7 +98,7 @@ impl ProjectTrust {
                 hash.update(link.target.as_os_str().as_encoded_bytes());
             }
         }
-        let fingerprint = format!("{:x}\n", hash.finalize());
+        let fingerprint = format!("{}\n", hex::encode(hash.finalize()));
         let path =
             project.root().join(Path::new(&file.source.name).file_name().unwrap_or_default());
         let recorded = record_path(&path).and_then(fs::read_to_string);
@@ -244,7 +244,7 @@ fn record_path(file: &Path) -> io::Result<PathBuf> {
     let directory = user_config_dir().filter(|directory| directory.is_absolute());
     let directory = directory.ok_or_else(|| io::Error::other("HOME is not an absolute path"))?;
     let name = Sha256::digest(file.as_os_str().as_encoded_bytes());
-    Ok(directory.join(format!("tenon/trusted/{name:x}")))
+    Ok(directory.join(format!("tenon/trusted/{}", hex::encode(name))))
 }
 
 fn record_failure(error: &io::Error) -> Failure {

@@ -86,7 +86,7 @@ pub(super) fn identify(request: &Request) -> (String, String) {
         Some(stated) => {
             (derive_id(&format!("{stated} {}", hash(body))), format!("{event_type} {stated:.8}"))
         }
-        None => (derive_id(&ulid::Ulid::new().to_string()), event_type),
+        None => (derive_id(&ulid::Ulid::generate().to_string()), event_type),
     }
 }
 

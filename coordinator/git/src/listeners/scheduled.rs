@@ -58,7 +58,7 @@ impl GitService {
         post: &ListenerPost,
         key: Option<String>,
     ) -> Result<StartedRun> {
-        let key = key.unwrap_or_else(|| ulid::Ulid::new().to_string());
+        let key = key.unwrap_or_else(|| ulid::Ulid::generate().to_string());
         let new = self.create_scheduled_delivery(schedule, post, &key).await?;
         let listener = ListenerName::new(&schedule.namespace, &post.listener);
         if schedule.overlap != Overlap::Allow {

@@ -278,6 +278,6 @@ impl Cluster for MemoryCluster {
     }
 
     fn entropy(&self) -> u64 {
-        ulid::Ulid::new().random() as u64
+        ulid::Ulid::generate().random() as u64
     }
 }

@@ -124,7 +124,7 @@ async fn deliver(gitea: &Mutex<Gitea>, cluster: &MemoryCluster, random: &mut Ran
     let webhooks = std::mem::take(&mut gitea.lock().unwrap().webhooks);
     for event in webhooks.into_iter().filter(|_| random.below(2) == 0) {
         gitea.lock().unwrap().log.push(format!("the webhook of the {} arrives", event.what()));
-        let (id, forge) = (ulid::Ulid::new().to_string(), Some(Forge::Gitea));
+        let (id, forge) = (ulid::Ulid::generate().to_string(), Some(Forge::Gitea));
         let events = vec![event];
         let delivery = Delivery { id, forge, events, received_ms: now().0, ..Delivery::default() };
         cluster.store(delivery_key("app", &delivery.id), &delivery).await;

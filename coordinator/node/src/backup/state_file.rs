@@ -72,7 +72,7 @@ impl<R: Read> StateFileReader<R> {
     /// Reads the dump of the state, and checks its hash.
     pub fn read_state(&mut self) -> Result<Vec<u8>> {
         let dump = self.read(self.header.descriptor.bytes, "the state")?;
-        if format!("{:x}", Sha256::digest(&dump)) != self.header.descriptor.sha256 {
+        if hex::encode(Sha256::digest(&dump)) != self.header.descriptor.sha256 {
             return Err(BackupError::damaged("the state in the backup has a wrong checksum"));
         }
         Ok(dump)

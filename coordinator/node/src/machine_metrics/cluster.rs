@@ -82,7 +82,7 @@ impl Handle {
                 let Ok(Some(record)) = index.get(run) else { continue };
                 let has_started = record.summary.status != RunStatus::Pending;
                 let pipeline = record.summary.pipeline_name().to_owned();
-                runs.push((record.summary.namespace.clone(), pipeline, has_started));
+                runs.push((record.summary.namespace, pipeline, has_started));
             }
             Ok(runs)
         });

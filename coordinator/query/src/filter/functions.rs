@@ -70,7 +70,7 @@ fn to_string(value: Value<'_>) -> Value<'_> {
 }
 
 fn time_part(part: TimePart, value: &Value<'_>) -> Option<i64> {
-    let time = Timestamp::from_millisecond(value.as_time()?).ok()?.to_zoned(TimeZone::UTC);
+    let time = Timestamp::from_millisecond(value.as_time()?).ok()?.to_zoned_datetime(TimeZone::UTC);
     Some(match part {
         TimePart::Year => time.year().into(),
         TimePart::Month => i64::from(time.month()) - 1,

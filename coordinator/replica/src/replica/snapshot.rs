@@ -214,7 +214,7 @@ impl SnapshotFetch {
         disk.create_dir_all(dir).map_err(Error::io("create", dir))?;
         // The file name contains the hash, so that a partial file of a different snapshot is not
         // continued.
-        let name = format!("{}-{}.part", file_name(&descriptor.id)?, &descriptor.sha256);
+        let name = format!("{}-{}.part", file_name(&descriptor.id)?, descriptor.sha256);
         let path = dir.join(&name);
         for other in disk.read_dir(dir).map_err(Error::io("read", dir))? {
             if other != path {

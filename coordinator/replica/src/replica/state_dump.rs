@@ -58,7 +58,7 @@ fn write_content(store: &dyn Store, file: &dyn DiskFile) -> io::Result<(u64, Str
         })
         .map_err(io::Error::other)?;
     written.and_then(|()| append(block))?;
-    Ok((length, format!("{:x}", hash.finalize())))
+    Ok((length, hex::encode(hash.finalize())))
 }
 
 /// Reads a state dump from its beginning.
@@ -77,8 +77,16 @@ impl<'a> DumpReader<'a> {
     /// Returns the SHA-256 hash of the file.
     pub(super) fn hash(mut self) -> io::Result<String> {
         let mut hash = Sha256::new();
-        io::copy(&mut self.0, &mut hash)?;
-        Ok(format!("{:x}", hash.finalize()))
+        let mut block = vec![0; BLOCK_BYTES];
+        loop {
+            match self.0.read(&mut block) {
+                Ok(0) => break,
+                Ok(length) => hash.update(&block[..length]),
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(hex::encode(hash.finalize()))
     }
 
     /// Returns the next keys and values, or `None` at the end of the file.

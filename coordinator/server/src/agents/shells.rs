@@ -135,7 +135,7 @@ impl Shells {
             }
             line.calls.clone()
         };
-        let id = ulid::Ulid::new().to_string();
+        let id = ulid::Ulid::generate().to_string();
         let (agent_sender, agent_receiver) = oneshot::channel();
         let user = UserEnd { order, input, ended: CancellationToken::new() };
         {

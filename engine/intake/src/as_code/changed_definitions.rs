@@ -95,7 +95,7 @@ impl Definition<'_> {
     /// Returns whether the document is in one of these files, or names one of them.
     fn uses_any(&self, paths: &BTreeSet<&str>) -> bool {
         // The paths in a Pipeline are relative to its file if an annotation loads it.
-        let bases = [None, Some(self.path.as_str()).filter(|_| !is_run(self.document))];
+        let bases = [None, (!is_run(self.document)).then_some(self.path.as_str())];
         let mut locations =
             self.references.iter().flat_map(|reference| bases.map(|base| place(reference, base)));
         paths.contains(self.path.as_str())

@@ -36,7 +36,7 @@ pub fn open(
         Err(error) => return Err(read(error)),
     };
     if let Some(trailer) = trailer(&file, length).map_err(read)? {
-        for entry in trailer.chunks_exact(TRAILER_ENTRY_SIZE) {
+        for entry in trailer.as_chunks::<TRAILER_ENTRY_SIZE>().0 {
             let number =
                 |at| u32::from_le_bytes([entry[at], entry[at + 1], entry[at + 2], entry[at + 3]]);
             let id = ChunkId::from_bytes(&entry[..32]);

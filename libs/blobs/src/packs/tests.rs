@@ -50,7 +50,7 @@ impl Bucket {
 
     fn write(&self, content: Bytes) -> Result<PackName> {
         let count = |writes| (writes < self.write_limit.load(Relaxed)).then_some(writes + 1);
-        if self.writes.fetch_update(Relaxed, Relaxed, count).is_err() {
+        if self.writes.try_update(Relaxed, Relaxed, count).is_err() {
             return Err(Error::Remote { action: "write".into(), reason: "it is down".into() });
         }
         assert!(content.len() <= MAX_PACK_BYTES);

@@ -220,7 +220,7 @@ pub fn read(project: &Project<'_>, file: &str) -> Result<Node, Note> {
             let message = format!("the file is not valid YAML: {}", error.info());
             at(error.marker().line()).note(codes::INIT_INVALID_FILE, message)
         })?;
-        if matches!(event, Event::StreamEnd) {
+        if matches!(event, Event::StreamEnd { .. }) {
             break;
         }
         let location = at(span.start.line());
@@ -266,15 +266,15 @@ struct OpenCollection {
 impl TreeBuilder {
     fn add_event(&mut self, event: Event<'_>, location: Location) -> Result<(), &'static str> {
         let (anchor, finish): (_, fn(Vec<Node>) -> Value) = match event {
-            Event::MappingStart(_, anchor, _) => (anchor, create_map),
-            Event::SequenceStart(_, anchor, Some(tag))
+            Event::MappingStart { anchor_id, .. } => (anchor_id, create_map),
+            Event::SequenceStart { anchor_id, tag: Some(tag), .. }
                 if tag.to_string().ends_with("reference") =>
             {
-                (anchor, Value::Reference)
+                (anchor_id, Value::Reference)
             }
-            Event::SequenceStart(_, anchor, _) => (anchor, Value::List),
-            Event::Scalar(text, style, anchor, tag) => {
-                let is_quoted = style != ScalarStyle::Plain
+            Event::SequenceStart { anchor_id, .. } => (anchor_id, Value::List),
+            Event::Scalar { value: text, style, anchor_id: anchor, tag, .. } => {
+                let is_quoted = !matches!(style, ScalarStyle::Plain { .. })
                     || tag.is_some_and(|tag| tag.to_string().ends_with("str"));
                 let value = match &*text {
                     "" | "~" | "null" | "Null" | "NULL" if !is_quoted => Value::Null,
@@ -282,9 +282,9 @@ impl TreeBuilder {
                 };
                 return self.add_node(Node { location, value }, anchor);
             }
-            Event::SequenceEnd | Event::MappingEnd => {
+            Event::SequenceEnd { .. } | Event::MappingEnd { .. } => {
                 let Some(open) = self.open.pop() else { return Ok(()) };
-                if matches!(event, Event::MappingEnd) && self.repeated_key.is_none() {
+                if matches!(event, Event::MappingEnd { .. }) && self.repeated_key.is_none() {
                     let mut names = HashSet::new();
                     let mut keys = open.children.iter().step_by(2);
                     self.repeated_key = keys.find(|key| !names.insert(key.text())).cloned();
@@ -292,7 +292,7 @@ impl TreeBuilder {
                 let value = (open.finish)(open.children);
                 return self.add_node(Node { location: open.location, value }, open.anchor);
             }
-            Event::Alias(id) => {
+            Event::Alias { anchor_id: id, .. } => {
                 let node = self
                     .anchors
                     .get(&id)

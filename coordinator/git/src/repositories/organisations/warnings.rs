@@ -28,7 +28,7 @@ pub fn find_token_expiry<'a>(
 pub fn describe_warnings(connection: &Connection, state: &ConnectionState) -> Vec<String> {
     let name = &connection.name;
     let today = jiff::Timestamp::from_millisecond(now().0).unwrap_or_default();
-    let today = today.to_zoned(TimeZone::UTC).date();
+    let today = today.to_zoned_datetime(TimeZone::UTC).date();
     let mut warnings = Vec::new();
     if let Some(day) = find_token_expiry(connection, state).and_then(|day| day.parse::<Date>().ok())
         && (day - today).get_days() <= EXPIRY_WARNING_DAYS
