@@ -4,7 +4,8 @@ use std::net::IpAddr;
 
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DistinguishedName,
-    DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose, SanType, SerialNumber,
+    DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
+    PKCS_ECDSA_P256_SHA256, SanType, SerialNumber,
 };
 use time::{Duration, OffsetDateTime};
 
@@ -37,7 +38,7 @@ impl SigningRequest {
     /// Generates a private key and a certificate signing request for it. The request has no
     /// subject, because the certificate authority decides what the certificate contains.
     pub fn new() -> Result<SigningRequest> {
-        let key = KeyPair::generate().map_err(key_error)?;
+        let key = generate_key()?;
         let request = CertificateParams::default().serialize_request(&key).map_err(key_error)?;
         let request = request.pem().map_err(key_error)?;
         Ok(SigningRequest { key: key.serialize_pem(), request })
@@ -48,7 +49,7 @@ impl Authority {
     /// Creates a new certificate authority. Also returns its private key in PEM format, which the
     /// caller must encrypt and store.
     pub fn random(now: Millis) -> Result<(Authority, String)> {
-        let key = KeyPair::generate().map_err(key_error)?;
+        let key = generate_key()?;
         let pem = key.serialize_pem();
         let mut params =
             certificate_params(now - AUTHORITY_LIFETIME_MS, now + AUTHORITY_LIFETIME_MS)?;
@@ -166,6 +167,12 @@ fn distinguished_name(common: &str) -> DistinguishedName {
     let mut name = DistinguishedName::new();
     name.push(DnType::CommonName, common);
     name
+}
+
+/// Generates a key on the curve P-256, the only one for which clients verify the endorsement of a
+/// reverse proxy. The default of rcgen is another curve.
+fn generate_key() -> Result<KeyPair> {
+    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(key_error)
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "map_err passes the error by value")]
