@@ -102,7 +102,7 @@ pub fn with_expression<T: Send>(
                 .and_then(|()| env.add_extension(extensions::encoders))
                 .map_err(|error| ExpressionError::at_start(error.to_string()))?;
         }
-        let mut tree = env.compile(text)?.expression().clone();
+        let (mut tree, _) = crate::parse(text, || env.parser())?;
         if library == Library::Full {
             calls::qualify(&mut tree);
         }

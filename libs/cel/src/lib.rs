@@ -16,7 +16,9 @@ mod pattern;
 
 use std::thread;
 
-use cel::ParseErrors;
+use cel::common::ast::SourceInfo;
+use cel::parser::Parser;
+use cel::{IdedExpr, ParseErrors};
 
 pub use calls::Call;
 pub use evaluate::{
@@ -63,6 +65,26 @@ impl From<ParseErrors> for ExpressionError {
         };
         ExpressionError { line: position(error.pos.0), column: position(error.pos.1), message }
     }
+}
+
+/// Parses an expression with a parser from `new_parser`. The caller must use [`with_limits`].
+///
+/// The parser has one limit for brackets and for chains such as `a + b + c`. Only brackets need it,
+/// because the length of an expression limits its chains.
+pub fn parse(
+    text: &str,
+    new_parser: impl Fn() -> Parser,
+) -> Result<(IdedExpr, SourceInfo), ExpressionError> {
+    // The message for too many brackets begins with "Syntax error".
+    let is_long_chain = |errors: &ParseErrors| {
+        errors.errors.iter().all(|error| error.msg.starts_with("Recursion limit"))
+    };
+    Ok(match new_parser().parse_with_source_info(text) {
+        Err(errors) if is_long_chain(&errors) => {
+            new_parser().max_recursion_depth(u16::MAX).parse_with_source_info(text)
+        }
+        parsed => parsed,
+    }?)
 }
 
 /// Runs `work` on a thread with a large stack, to parse or evaluate the expression `text` safely.

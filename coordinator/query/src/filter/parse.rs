@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use cel::common::ast::{CallExpr, Expr, IdedExpr, LiteralValue, SourceInfo, operators};
 use cel::parser::Parser;
-use tenon_cel::{CostBudget, ExpressionError, Meter, Pattern};
+use tenon_cel::{CostBudget, Meter, Pattern};
 
 use super::FilterError;
 use super::expression::{
@@ -30,8 +30,7 @@ type Result<T> = std::result::Result<T, FilterError>;
 
 /// Parses a filter. The caller must use [`tenon_cel::with_limits`].
 pub(super) fn parse_expression(text: &str, search_meter: Meter) -> Result<Expression<FieldPath>> {
-    let parsed = Parser::new().parse_with_source_info(text);
-    let (tree, positions) = parsed.map_err(ExpressionError::from)?;
+    let (tree, positions) = tenon_cel::parse(text, Parser::new)?;
     let converter = Converter {
         text,
         positions,
