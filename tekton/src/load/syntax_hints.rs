@@ -136,14 +136,14 @@ impl ErrorContext<'_> {
         if message.contains("unknown anchor") {
             return self.unknown_alias();
         }
-        if message.contains("quoted scalar") {
+        if message.contains("quoted scalar") || message == "unclosed quote" {
             return match message {
                 _ if message.contains("unknown escape") => self.help(
                     "in double quotes, \\ starts an escape sequence; write \\\\ or use single quotes",
                 ),
-                _ if message.contains("trailing content") => {
+                _ if message.contains("trailing content") => self.late_closing_quote().or_else(|| {
                     self.help("the text continues after the closing quote; put all of it in quotes")
-                }
+                }),
                 _ => self.unclosed_quote(),
             };
         }
@@ -187,6 +187,12 @@ impl ErrorContext<'_> {
                 "a value that starts with * refers to an anchor such as &name; if this is text, put it in quotes",
             ),
         }
+    }
+
+    /// Detects that the opening quote of this line has closed a quote of an earlier line.
+    fn late_closing_quote(&self) -> Option<LikelyCause> {
+        let is_first_quote = self.before.matches(['"', '\'']).count() == 1;
+        is_first_quote.then(|| self.unclosed_quote())?
     }
 
     /// Detects a syntax error caused by an unclosed quote on this line or an earlier one.

@@ -318,6 +318,7 @@ fn syntax_errors_have_a_position_and_a_help_text() {
         ("  - name: s\n    script: |\n    echo hi\n", 8, 5, "by the same amount"),
         ("  - name: s\n    script: |\n      echo a\n     echo b\n", 9, 6, "by the same amount"),
         ("  - name: s\n    script: \"echo hi\n  - name: b\n", 7, 13, "add the same quote"),
+        ("  - name: s\n    script: \"echo hi\n  - name: \"b\"\n", 7, 13, "add the same quote"),
         ("  - name: s\n    script: \"echo\" hi\n", 7, 20, "all of it in quotes"),
         ("  - name: s\n    script: \"a \\d\"\n", 7, 13, "use single quotes"),
         ("  - name: s\n    args: [a, b\n    script: ls\n", 7, 11, "close a list with ]"),
