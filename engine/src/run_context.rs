@@ -108,8 +108,7 @@ impl Submission {
     }
 
     /// Copies the labels and params of the run into its context, if it has one. Labels and default
-    /// values of its Pipeline or Task are included. `mask` removes secrets from a text, and is
-    /// also applied to the warnings.
+    /// values of its Pipeline or Task are included. `mask` removes secrets from a text.
     pub fn collect_labels_and_params(&mut self, mask: impl Fn(&mut String)) {
         let Some(mut context) = self.context.take() else { return };
         let (metadata, declared) = self.definition();
@@ -136,11 +135,6 @@ impl Submission {
                 }
             }
         }
-        if context.generation < Some(17) {
-            // An older coordinator would store the event without them.
-            context.warnings.clear();
-        }
-        context.warnings.iter_mut().for_each(|warning| mask(&mut warning.message));
         self.context = Some(context);
     }
 

@@ -17,19 +17,34 @@ pub struct RunWarning {
 }
 
 impl Submission {
-    /// Keeps a warning for the event `run-start`, unless the run already has the same one.
+    /// Adds a warning to the run's `run-start` event. Duplicates are ignored. A note replaces a
+    /// warning that is too long, and all warnings beyond the maximum number.
     pub fn add_warning(&mut self, code: &str, mut message: String) {
-        let warnings = &mut self.context.get_or_insert_default().warnings;
-        let limit = MAX_WARNINGS as usize;
-        if warnings.len() == limit {
-            message = format!("this run has more than {limit} warnings");
-        } else if message.len() > MAX_WARNING_BYTES {
-            // A text is never shortened, because a part of a secret could not be masked.
+        if message.len() > MAX_WARNING_BYTES {
+            // Truncating could cut a secret in two, and the remaining part would not be masked.
             message = format!("a warning with the code {code} is too long to be stored");
         }
-        let warning = RunWarning { code: code.to_owned(), message };
-        if warnings.len() <= limit && !warnings.contains(&warning) {
-            warnings.push(warning);
+        let mut warning = RunWarning { code: code.to_owned(), message };
+        let warnings = &mut self.context.get_or_insert_default().warnings;
+        let limit = MAX_WARNINGS as usize;
+        if warnings.len() > limit || warnings.contains(&warning) {
+            return;
         }
+        if warnings.len() == limit {
+            warning.message = format!("this run has more than {limit} warnings");
+        }
+        warnings.push(warning);
+    }
+
+    /// Prepares the warnings for storage. `mask` removes secrets from a text.
+    ///
+    /// Runs before generation 17 lose their warnings. Older coordinators do not know them, and all
+    /// coordinators must store the same events.
+    pub fn finish_warnings(&mut self, mask: impl Fn(&mut String)) {
+        let Some(context) = &mut self.context else { return };
+        if context.generation < Some(17) {
+            context.warnings.clear();
+        }
+        context.warnings.iter_mut().for_each(|warning| mask(&mut warning.message));
     }
 }

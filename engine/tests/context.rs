@@ -190,7 +190,7 @@ fn kept_warnings(generation: u32, messages: &[String]) -> Vec<String> {
     for message in messages {
         submission.add_warning("ignored/field", message.clone());
     }
-    submission.collect_labels_and_params(|text| *text = text.replace("secret", "***"));
+    submission.finish_warnings(|text| *text = text.replace("secret", "***"));
     let sim = finish(submission);
     assert_eq!(of_kind(&sim, "run-end")[0].get("warnings"), None);
     let start = sim.events.iter().find(|event| event.kind == Kind::RunStart).unwrap();
@@ -209,6 +209,8 @@ fn the_start_of_a_run_keeps_each_warning_once_and_masks_it() {
 fn the_start_of_a_run_says_that_it_omits_warnings() {
     let messages: Vec<String> = (0..100).map(|number| number.to_string()).collect();
     assert_eq!(kept_warnings(17, &messages)[31..], ["31", "this run has more than 32 warnings"]);
+    let with_duplicate = [&messages[..32], &messages[..1]].concat();
+    assert_eq!(kept_warnings(17, &with_duplicate), messages[..32]);
 }
 
 #[test]

@@ -90,6 +90,7 @@ impl Submit {
         let secrets = SecretValues::irreversible(materials.values_to_mask());
         let budget = tenon_tekton::budget::Budget::new();
         submission.collect_labels_and_params(|text| secrets.mask(text, &budget));
+        submission.finish_warnings(|text| secrets.mask(text, &budget));
         let behind_approval = SecretValues::irreversible(materials.values_behind_approval());
         // The documented memory of a run is up to five times its counted size.
         let index_share = (secrets.index_size() + behind_approval.index_size()) / 5;
