@@ -6,8 +6,7 @@
 use std::io;
 use std::sync::Arc;
 
-use tenon_trust::tls::crypto_provider;
-use tenon_trust::tls::{self, ExpectedCoordinator, TrustAnchor};
+use tenon_trust::tls::{self, ExpectedCoordinator, TrustAnchor, crypto_provider};
 use tenon_trust::{COORDINATOR, Fingerprint, Identity};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;

@@ -299,7 +299,7 @@ pub struct Event {
     #[schemars(with = "Option<ParamValues>")]
     #[schemars(extend("x-kinds" = ["run-*"]))]
     pub params: Option<BTreeMap<String, ParamValue>>,
-    /// The warnings that the starter of the run has got, such as about a field without an effect.
+    /// The warnings that were reported when the run was submitted, for example about ignored fields.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kinds" = ["run-start"]))]
     pub warnings: Vec<RunWarning>,

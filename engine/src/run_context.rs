@@ -63,7 +63,7 @@ pub struct RunContext {
     /// Whether the run belongs to `tenon run`, which deletes the snapshots of claims when it exits.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_local: bool,
-    /// See [`Submission::add_warning`].
+    /// The warnings from the submission of the run, which `run-start` includes.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<RunWarning>,
 }

@@ -1,5 +1,5 @@
-//! The warnings that a user gets when starting a run, such as those about its files. The event
-//! `run-start` keeps them, so that the stored log has them too.
+//! Warnings that are reported when a run is submitted, for example about a field that Tenon ignores.
+//! They are stored in the `run-start` event, so that `tenon logs` can show them later.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -7,12 +7,12 @@ use serde::{Deserialize, Serialize};
 use crate::Submission;
 use crate::taskrun::warnings::{MAX_WARNING_BYTES, MAX_WARNINGS};
 
-/// A warning that the starter of a run has got.
+/// A warning that was reported when the run was submitted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RunWarning {
     /// The stable code of the warning.
     pub code: String,
-    /// A text for people, which begins with the position in a file if there is one.
+    /// The text of the warning. A warning about a file begins with `FILE:LINE:COLUMN`.
     pub message: String,
 }
 

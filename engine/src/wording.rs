@@ -5,7 +5,7 @@
 
 use crate::failed_start;
 
-/// What a cluster adds to the warning that an object is not in the files.
+/// The suffix of the warning "NAME is not in the files" for a run that is submitted to a cluster.
 pub const NONE_STORED: &str = ", and the cluster has none stored in the run's namespace";
 
 /// The reasons of Tekton and Kubernetes, each with its description for a status without a message.

@@ -183,7 +183,7 @@ fn secrets_are_masked_in_the_names_of_labels_and_params() {
     );
 }
 
-/// Runs a pipeline with these warnings, and returns the messages that `run-start` has kept.
+/// Submits a run with one warning for each message. Returns the warnings in its `run-start` event.
 fn kept_warnings(generation: u32, messages: &[String]) -> Vec<String> {
     let mut submission = pipeline(json!({"tasks": [task("t", &[], json!({}))]}));
     submission.context.get_or_insert_default().generation = Some(generation);

@@ -67,10 +67,11 @@ impl From<ParseErrors> for ExpressionError {
     }
 }
 
-/// Parses an expression with a parser from `new_parser`. The caller must use [`with_limits`].
+/// Parses a CEL expression. Call this function only inside [`with_limits`].
 ///
-/// The parser has one limit for brackets and for chains such as `a + b + c`. Only brackets need it,
-/// because the length of an expression limits its chains.
+/// The parser's depth limit applies to nested brackets, but also to chains such as `a + b + c`.
+/// Chains are already limited by [`MAX_EXPRESSION_BYTES`]. If only a chain exceeds the depth limit,
+/// the text is therefore parsed again without it. `new_parser` creates the parser for each attempt.
 pub fn parse(
     text: &str,
     new_parser: impl Fn() -> Parser,

@@ -6,7 +6,7 @@
 //! change.
 //!
 //! With [`Verify::Tail`](crate::Verify::Tail), older segments have no seek points after a restart.
-//! The journal therefore also keeps those that a call finds while it searches for its first record.
+//! The journal therefore adds seek points whenever a call scans such a segment for its first record.
 
 use std::sync::{Arc, MutexGuard};
 
@@ -118,9 +118,9 @@ impl Journal {
 
 impl Shared {
     /// Stores the seek points that a reader has found, unless stored records may have changed in the
-    /// meantime. `removals` is the value of [`ReadCursors::removals`] from before the reading.
+    /// meantime. `removals` is the value of [`ReadCursors::removals`] before the reader started.
     fn keep_seek_points(&self, passed: &Segment, removals: u64) {
-        // A change is either in progress and holds this lock, or has ended and was counted.
+        // A change in progress holds this lock. A completed change has incremented `removals`.
         let Ok(_maintenance) = self.maintenance.try_lock() else { return };
         if self.read_cursors().removals == removals {
             let mut state = lock(&self.state);

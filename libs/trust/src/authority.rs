@@ -169,8 +169,8 @@ fn distinguished_name(common: &str) -> DistinguishedName {
     name
 }
 
-/// Generates a key on the curve P-256, the only one for which clients verify the endorsement of a
-/// reverse proxy. The default of rcgen is another curve.
+/// Generates a P-256 key instead of rcgen's default, P-384. A coordinator signs the URL of its reverse
+/// proxy with its key, and clients only verify P-256 signatures of this URL.
 fn generate_key() -> Result<KeyPair> {
     KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(key_error)
 }

@@ -40,7 +40,7 @@ pub fn write_event_line(event: &Event, tasks: &Tasks, style: Style, out: &mut St
     out.push('\n');
 }
 
-/// Appends a line for each warning that the starter of a run has got.
+/// Appends one line to `out` for each warning in a `run-start` event.
 pub fn write_run_warnings(event: &Event, style: Style, out: &mut String) {
     for warning in &event.warnings {
         let text = format!("warning: {}", remove_control_characters(&warning.message, false));

@@ -51,8 +51,8 @@ pub struct Options {
     pub logs_only: bool,
     /// Whether to start each line with its time.
     pub timestamps: bool,
-    /// Whether the caller has started the run, and prints the warnings about its files and the error
-    /// of a rejection before the first task. If so, the display omits them to avoid duplication.
+    /// Whether to omit the warnings in `run-start`, and the error of a run that is rejected before
+    /// its first task. `tenon run` prints both itself.
     pub refusals_told: bool,
     /// Whether to omit the warnings of agents, because the caller prints them.
     pub omits_warnings: bool,

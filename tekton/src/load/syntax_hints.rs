@@ -189,7 +189,8 @@ impl ErrorContext<'_> {
         }
     }
 
-    /// Detects that the opening quote of this line has closed a quote of an earlier line.
+    /// Detects an unclosed quote on an earlier line. The parser takes the first quote of the current
+    /// line as its closing quote, and therefore reports the error too late.
     fn late_closing_quote(&self) -> Option<LikelyCause> {
         let is_first_quote = self.before.matches(['"', '\'']).count() == 1;
         is_first_quote.then(|| self.unclosed_quote())?

@@ -14,7 +14,7 @@ use super::select::SelectedFiles;
 const MAX_CANDIDATES: usize = 1_000;
 /// The maximum size of a coverage report in bytes. Larger reports are ignored.
 const MAX_REPORT_BYTES: u64 = 64 << 20;
-/// The number of bytes within which the root element of a Cobertura report must start.
+/// The number of bytes that are read from a Cobertura report to find its root element.
 const MAX_PROLOGUE_BYTES: u64 = 64 << 10;
 /// The maximum number of bytes that are read from all artifacts of an attempt. An artifact that
 /// would exceed it gets no coverage.

@@ -107,7 +107,7 @@ pub fn prepare_runs(
     }
 }
 
-/// Adds the warnings that the user has seen to the events of a run.
+/// Adds the printed warnings to the submission, so that the run's log contains them.
 fn keep_warnings(remarks: &[RequestNotice], submission: &mut Submission) {
     for remark in remarks {
         if let RequestNotice::Warning(warning) = remark {

@@ -115,7 +115,7 @@ pub fn prepare_run(
     Ok((prepared, warnings))
 }
 
-/// Adds the warnings that the client gets to the events of its run.
+/// Adds the warnings of the response to the submission, so that the run's log contains them.
 pub(crate) fn keep_warnings(warnings: &[Detail], submission: &mut Submission) {
     for Detail { file, line, column, code, message, .. } in warnings {
         let position = match (file.as_str(), line) {
