@@ -363,6 +363,8 @@ impl Submission {
         let mut new = Submission { run_id, rerun: Some(rerun), ..self.clone() };
         if let Some(context) = &mut new.context {
             context.parent = None;
+            // The causes of the earlier warnings, such as a missing Secret, may be gone.
+            context.warnings.clear();
         }
         let metadata = match &mut new.run {
             RunObject::PipelineRun(run) => {

@@ -214,6 +214,14 @@ fn the_start_of_a_run_says_that_it_omits_warnings() {
 }
 
 #[test]
+fn a_rerun_does_not_repeat_the_warnings_of_the_earlier_run() {
+    let mut submission = pipeline(json!({"tasks": [task("t", &[], json!({}))]}));
+    submission.add_warning("reference/missing", "the Secret is missing".to_owned());
+    let rerun = submission.again(super::rerun::AGAIN, Rerun::whole(RUN));
+    assert_eq!(rerun.context.unwrap().warnings, []);
+}
+
+#[test]
 fn each_placement_has_its_own_queue_time_and_agent_labels() {
     let mut sim = Sim::with_export(task_run(json!({
         "retries": 1,
