@@ -19,14 +19,6 @@ const MD5_LENGTH: usize = 32;
 /// that they do not form words.
 const RANDOM_ALPHABET: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
 
-fn hex(bytes: &[u8]) -> String {
-    use std::fmt::Write;
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
-}
-
 /// Shortens a text to at most `length` bytes, without cutting a character.
 fn truncate(text: &str, length: usize) -> &str {
     &text[..text.floor_char_boundary(length)]
@@ -40,12 +32,12 @@ pub fn child_name(parent: &str, suffix: &str) -> String {
     }
     let head = MAX_NAME_LENGTH - MD5_LENGTH;
     let name = if head > suffix.len() {
-        let digest = hex(&Md5::digest(parent.as_bytes()));
+        let digest = hex::encode(Md5::digest(parent.as_bytes()));
         format!("{}{digest}{suffix}", truncate(parent, head - suffix.len()))
     } else {
         // The suffix does not fit next to the digest. The digest then covers the suffix too, and as
         // much of the suffix as possible follows it.
-        let digest = hex(&Md5::digest(format!("{parent}{suffix}").as_bytes()));
+        let digest = hex::encode(Md5::digest(format!("{parent}{suffix}").as_bytes()));
         let start = truncate(parent, head);
         let rest = MAX_NAME_LENGTH - start.len() - digest.len();
         format!("{start}{digest}{}", truncate(suffix, rest))
@@ -173,7 +165,7 @@ pub fn workspace_volume_name(workspace: &str, used: &[String]) -> String {
 /// Returns the name of the PersistentVolumeClaim that is created from the `volumeClaimTemplate` of
 /// a workspace. `owner_uid` is the UID of the run that owns the claim.
 pub fn claim_name(template: &PersistentVolumeClaim, workspace: &str, owner_uid: &str) -> String {
-    let digest = hex(&Sha256::digest(format!("{workspace}{owner_uid}").as_bytes()));
+    let digest = hex::encode(Sha256::digest(format!("{workspace}{owner_uid}").as_bytes()));
     let base = match template.metadata.name.as_str() {
         "" => "pvc",
         name => name,

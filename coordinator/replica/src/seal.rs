@@ -95,7 +95,7 @@ impl SealKey {
 
     /// Returns the encryption key in the format of a key file, which [`SealKey::parse`] reads.
     pub fn to_text(&self) -> String {
-        self.0.iter().map(|byte| format!("{byte:02x}")).collect()
+        hex::encode(self.0)
     }
 
     /// Returns the key's fingerprint, a hash of 16 hex digits. Coordinators compare fingerprints to
@@ -104,7 +104,7 @@ impl SealKey {
         let mut hasher = Sha256::new();
         hasher.update(b"tenon secrets key");
         hasher.update(self.0);
-        hasher.finalize().iter().take(8).map(|byte| format!("{byte:02x}")).collect()
+        hex::encode(&hasher.finalize()[..8])
     }
 
     /// Encrypts the Secrets and ConfigMaps of a run. The result is empty if there are none.
@@ -148,7 +148,7 @@ impl SealKey {
     /// [`SealKey::open_text`] to decrypt it.
     pub fn seal_text(&self, name: &str, text: &str) -> Result<String> {
         let sealed = self.seal_bytes(name, text.as_bytes())?;
-        Ok(sealed.iter().map(|byte| format!("{byte:02x}")).collect())
+        Ok(hex::encode(sealed))
     }
 
     /// Encrypts data, and returns the nonce followed by the encrypted data. To decrypt it,

@@ -230,7 +230,7 @@ fn ref_source(path: &str, text: &str) -> serde_json::Value {
     let uid = object.as_ref().and_then(|it| it.get("metadata")?.get("uid")?.as_str());
     let mut source = json!({"uri": format!("{path}@{}", uid.unwrap_or_default())});
     if let Some(Ok(checksum)) = object.as_ref().map(checksum) {
-        let digest: String = checksum.iter().map(|byte| format!("{byte:02x}")).collect();
+        let digest = hex::encode(checksum);
         source["digest"] = json!({"sha256": digest});
     }
     source

@@ -12,7 +12,7 @@ pub fn bytes<const N: usize>() -> Result<[u8; N]> {
 
 /// Formats bytes as lower-case hexadecimal digits.
 pub fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(bytes)
 }
 
 /// Parses exactly `N` bytes from lower-case hexadecimal digits. Returns `None` for any other text.

@@ -4,7 +4,7 @@
 //! controls only its request. It cannot add a proof, because proofs are stored next to the request.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::{self, Write};
+use std::fmt;
 
 use ring::hmac;
 use serde::{Deserialize, Serialize};
@@ -323,18 +323,11 @@ impl<'a> Verifier<'a> {
         *self.results.entry((forge, secret)).or_insert_with(|| {
             self.hashed.charge(body.len()).is_ok() && {
                 let expected =
-                    to_hex(hmac::sign(&hmac::Key::new(algorithm, secret), body).as_ref());
+                    hex::encode(hmac::sign(&hmac::Key::new(algorithm, secret), body).as_ref());
                 expected.as_bytes().ct_eq(signature.to_ascii_lowercase().as_bytes()).into()
             }
         })
     }
-}
-
-pub(crate) fn to_hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
 }
 
 /// Removes the credential headers, and replaces the values of Secrets in the other headers and in

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use tenon_cel::{CostBudget, LimitExceeded, Meter, Variable};
 
-use crate::authenticate::{is_credential_header, to_hex};
+use crate::authenticate::is_credential_header;
 use crate::expression::{ExpressionFailure, Scope, from_json};
 use crate::interceptor::{CelInterceptor, Forge, ForgeInterceptor, Interceptor};
 use crate::limits::{
@@ -420,5 +420,5 @@ fn derive_uuid(seed: &Value) -> String {
     let mut bytes = digest::digest(&digest::SHA256, seed.to_string().as_bytes()).as_ref().to_vec();
     bytes[6] = bytes[6] & 0x0f | 0x40;
     bytes[8] = bytes[8] & 0x3f | 0x80;
-    [0..4, 4..6, 6..8, 8..10, 10..16].map(|group| to_hex(&bytes[group])).join("-")
+    [0..4, 4..6, 6..8, 8..10, 10..16].map(|group| hex::encode(&bytes[group])).join("-")
 }

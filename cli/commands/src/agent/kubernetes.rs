@@ -98,7 +98,7 @@ fn read_kubeconfig(kube: &KubeArgs, format: &str) -> Option<String> {
 
 fn hash_cluster(which: &str, namespace: Option<&str>) -> String {
     let hash = Sha256::digest(format!("{which}\n{}", namespace.unwrap_or_default()));
-    hash[..8].iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(&hash[..8])
 }
 
 #[cfg(test)]

@@ -73,7 +73,7 @@ impl Api {
         // If a new coordinator repeats its request, for example after a timeout, the token is only
         // used once.
         let by = Sha256::digest(&request.certificate_request);
-        let by = by.iter().map(|byte| format!("{byte:02x}")).collect();
+        let by = hex::encode(&by[..]);
         let secrets_key = self.node.secrets_key()?;
         let change = Change::JoinNode { token: token.id, hash, by };
         let ChangeResult::Node(node) = self.change_trust(change, &context).await? else {

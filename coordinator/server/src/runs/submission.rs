@@ -30,7 +30,7 @@ pub fn create_idempotency_key(
 ) -> Result<Option<IdempotencyKey>> {
     let Some(key) = fields::key(key)? else { return Ok(None) };
     let hash = Sha256::digest(request());
-    let request = hash.iter().map(|byte| format!("{byte:02x}")).collect();
+    let request = hex::encode(hash);
     // A client must not take the key of a future run, which could then not start. No key of a client
     // contains a space.
     let is_reserved = COORDINATOR_KEY_PREFIXES.iter().any(|prefix| key.starts_with(prefix));

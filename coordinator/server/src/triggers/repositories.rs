@@ -338,7 +338,7 @@ pub(super) fn check_url(url: &str) -> Result<String> {
 /// Creates a random secret for a webhook.
 pub(super) fn generate_secret() -> Result<String> {
     let bytes: [u8; 20] = tenon_trust::random_bytes()?;
-    Ok(bytes.iter().map(|byte| format!("{byte:02x}")).collect())
+    Ok(hex::encode(bytes))
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use tenon_webclient::Client;
 use tenon_webclient::download::{basic, create_request, response_error, send_request};
 use tokio::time::Instant;
 
-use super::{MAX_OBJECT_SIZE, hex, sha256, text};
+use super::{MAX_OBJECT_SIZE, sha256, text};
 use crate::error::{Error, ErrorKind, Result};
 use crate::plan::{Digest, WebFile};
 use crate::{RefSource, ResolvedObject, redact};
@@ -36,7 +36,7 @@ fn check_digest(digest: Option<&Digest>, body: &[u8]) -> Result<()> {
     let (expected, actual) = match digest {
         None => return Ok(()),
         Some(Digest::Sha256(expected)) => (expected, sha256(body)),
-        Some(Digest::Sha512(expected)) => (expected, hex(&Sha512::digest(body))),
+        Some(Digest::Sha512(expected)) => (expected, hex::encode(Sha512::digest(body))),
     };
     if *expected == actual {
         return Ok(());

@@ -50,12 +50,8 @@ pub(crate) fn text(bytes: Vec<u8>, what: &str) -> Result<String> {
         .map_err(|_| Error::new(ErrorKind::Unusable, format!("{what} is not valid UTF-8")))
 }
 
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 pub(crate) fn sha256(bytes: &[u8]) -> String {
-    hex(&Sha256::digest(bytes))
+    hex::encode(Sha256::digest(bytes))
 }
 
 #[cfg(test)]
