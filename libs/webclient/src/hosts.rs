@@ -1,7 +1,6 @@
 //! The list of hosts to which requests are allowed.
 
-use std::str::FromStr;
-
+pub use tenon_hosts::HostPattern;
 use url::Url;
 
 /// The hosts to which requests are allowed.
@@ -14,41 +13,6 @@ pub enum AllowedHosts {
     Only(Vec<HostPattern>),
 }
 
-/// A host name, a pattern or an address with an optional port, for example `ci.example.com`,
-/// `*.example.com` or `10.0.0.7:8080`. Without a port, the ports 80 and 443 are allowed.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct HostPattern {
-    name: String,
-    port: Option<u16>,
-}
-
-impl FromStr for HostPattern {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<HostPattern, String> {
-        let invalid = || {
-            format!(
-                "{text:?} is not a valid host; use for example ci.example.com, *.example.com or ci.example.com:8080"
-            )
-        };
-        let (name, port) = match text.rsplit_once(':') {
-            Some((name, port)) if !name.contains(':') || name.ends_with(']') => {
-                (name, Some(port.parse().map_err(|_| invalid())?))
-            }
-            _ => (text, None),
-        };
-        let plain = name.strip_prefix("*.").unwrap_or(name);
-        // The text must only contain a host, and no other parts of a URL.
-        let url = Url::parse(&format!("http://{plain}/")).map_err(|_| invalid())?;
-        let is_host = !plain.is_empty()
-            && !plain.contains(['*', '/', '?', '#', '@', '\\'])
-            && url.port().is_none();
-        let host = url.host_str().filter(|_| is_host).ok_or_else(invalid)?;
-        let prefix = if plain.len() < name.len() { "*." } else { "" };
-        Ok(HostPattern { name: format!("{prefix}{host}"), port })
-    }
-}
-
 impl AllowedHosts {
     /// Whether requests to this URL are allowed.
     pub fn allow(&self, url: &Url) -> bool {
@@ -56,13 +20,7 @@ impl AllowedHosts {
         let (Some(name), Some(port)) = (url.host_str(), url.port_or_known_default()) else {
             return false;
         };
-        hosts.iter().any(|host| {
-            let has_name = match host.name.strip_prefix('*') {
-                Some(end) => name.len() > end.len() && name.ends_with(end),
-                None => name == host.name,
-            };
-            has_name && host.port.map_or(matches!(port, 80 | 443), |allowed| allowed == port)
-        })
+        hosts.iter().any(|host| host.matches(name, port))
     }
 }
 

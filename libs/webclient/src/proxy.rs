@@ -6,6 +6,7 @@ use std::sync::LazyLock;
 use url::Url;
 
 /// The proxies that the environment variables specify.
+#[derive(Clone, Default)]
 pub struct Proxies {
     http: Option<Url>,
     https: Option<Url>,
@@ -20,7 +21,8 @@ impl Proxies {
         &CURRENT
     }
 
-    fn from_variables(read: impl Fn(&str) -> Option<String>) -> Proxies {
+    /// Returns the proxies in the variables whose values `read` returns.
+    pub fn from_variables(read: impl Fn(&str) -> Option<String>) -> Proxies {
         let value = |name: &str| {
             let values = [read(name), read(&name.to_lowercase())].into_iter().flatten();
             values.map(|text| text.trim().to_owned()).find(|text| !text.is_empty())
@@ -39,7 +41,7 @@ impl Proxies {
 
     /// Returns the proxy for a URL, or `None` for a direct connection. The result can contain a
     /// password.
-    pub(crate) fn select(&self, url: &Url) -> Option<&Url> {
+    pub fn select(&self, url: &Url) -> Option<&Url> {
         let proxy = if url.scheme() == "https" { &self.https } else { &self.http };
         proxy.as_ref().filter(|_| !self.is_bypassed(url))
     }
@@ -61,9 +63,14 @@ impl Proxies {
         })
     }
 
+    /// Returns the URLs of the proxies, which can contain passwords.
+    pub fn urls(&self) -> impl Iterator<Item = &Url> {
+        self.http.iter().chain(&self.https)
+    }
+
     /// Returns the host names and addresses of the proxies.
     pub(crate) fn hosts(&self) -> impl Iterator<Item = &str> {
-        self.http.iter().chain(&self.https).filter_map(Url::host_str)
+        self.urls().filter_map(Url::host_str)
     }
 }
 
