@@ -361,6 +361,7 @@ impl MainLoop {
             said_at_ms: said_at_ms(),
             knows_output_orders: true,
             masks_late_secrets: true,
+            limits_hosts: self.backend.can_limit_hosts(),
         }
     }
 

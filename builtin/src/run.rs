@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 pub use tenon_engine::origin::PARENT_RUN_LABEL as PARENT;
+use tenon_tekton::hosts::ALLOWED_HOSTS;
 use tenon_tekton::taskrun::ISOLATION_ANNOTATION;
 
 use crate::run_tree::{DEPTH, child_depth};
@@ -55,11 +56,14 @@ pub fn pipeline_run(custom_run: &Value, name: &str, parent: &str, attempt: u32) 
         inherit_isolation(&mut spec, isolation);
     }
     let labels = json!({PARENT: parent, DEPTH: child_depth(custom_run).to_string()});
-    let annotations = json!({
+    let mut annotations = json!({
         PARENT_TASK: metadata["labels"]["tekton.dev/pipelineTask"].as_str().unwrap_or_default(),
         PARENT_ATTEMPT: attempt.to_string(),
         PARENT_CUSTOM_RUN: metadata["name"].as_str().unwrap_or_default(),
     });
+    if let Some(hosts) = metadata["annotations"].get(ALLOWED_HOSTS) {
+        annotations[ALLOWED_HOSTS] = hosts.clone();
+    }
     json!({
         "apiVersion": "tekton.dev/v1",
         "kind": "PipelineRun",

@@ -64,6 +64,7 @@ fn round(yaml: &str) -> f64 {
         parallel: None,
         rerun: None,
         can_be_released: false,
+        host_limits: Default::default(),
         resolved: Default::default(),
         to_resolve: false,
         materials_size: None,

@@ -182,7 +182,8 @@ impl Submission {
         budget: &Budget,
     ) -> Result<PipelineRun, ConversionError> {
         let mut whole = run.clone();
-        let (name, found) = resolve_pipeline(&mut whole, &self.pipelines, &self.resolved, budget)?;
+        let (name, found) =
+            resolve_pipeline(&mut whole, &self.pipelines, &self.resolved, budget, false)?;
         let embedded = whole.spec.pipeline_spec.take();
         let Some(mut spec) = found.cloned().or(embedded) else {
             return Err(ConversionError::Impossible(

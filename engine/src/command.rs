@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use tenon_tekton::flags::FeatureFlags;
+use tenon_tekton::hosts::HostLimits;
 use tenon_tekton::k8s::{ObjectMeta, ServiceAccount};
 use tenon_tekton::names::claim_name;
 use tenon_tekton::snapshots::initial_snapshots;
@@ -285,6 +286,10 @@ pub struct Submission {
     /// coordinators has accepted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub context: Option<Box<crate::run_context::RunContext>>,
+    /// The rules for the connections of the run's tasks, besides the lists in their annotations. Only
+    /// runs of generation 17 have any.
+    #[serde(default, skip_serializing_if = "HostLimits::is_default")]
+    pub host_limits: HostLimits,
 }
 
 /// The PipelineRun or TaskRun that a user has submitted. The stored JSON names the kind, because

@@ -341,6 +341,10 @@ pub struct Event {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-kinds" = ["task-retry", "task-end"]))]
     pub artifact_upload: Option<Box<ArtifactUpload>>,
+    /// The hosts that the attempt has tried to reach, if it has a list of hosts or records them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("x-kinds" = ["task-retry", "task-lost", "task-end"]))]
+    pub hosts: Option<Box<crate::host_use::HostUse>>,
     /// `true` if labels or params are missing from this event because of their size.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     #[schemars(extend("x-kinds" = ["run-*", "task-*"]))]
@@ -413,6 +417,7 @@ impl Event {
             custom_kind: None,
             sidecar_usage: None,
             artifact_upload: None,
+            hosts: None,
             truncated: false,
             trace_state: None,
             output: None,

@@ -34,6 +34,7 @@ impl Submission {
             parallel: None,
             rerun: None,
             can_be_released: false,
+            host_limits: Default::default(),
             resolved: BTreeMap::new(),
             to_resolve: false,
             delegated: false,

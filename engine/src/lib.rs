@@ -27,6 +27,7 @@ pub mod explain;
 pub mod failed_start;
 mod groups;
 mod growth;
+pub mod host_use;
 pub mod ids;
 pub mod origin;
 pub mod outcome;

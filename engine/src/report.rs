@@ -9,6 +9,7 @@ use crate::Time;
 use crate::artifacts::SavedArtifact;
 use crate::cluster_run::Observation;
 use crate::directory_cache::{self, DirectoryCacheUse, SavedDirectoryCache};
+use crate::host_use::HostUse;
 use crate::preparation::Preparation;
 use crate::task_cache::InputsUse;
 use crate::test_summary::TestSummary;
@@ -115,6 +116,14 @@ pub enum Report {
         /// A summary of the test reports.
         tests: Box<TestSummary>,
     },
+    /// The agent has listed the hosts that the task has tried to reach. Only runs of generation 17
+    /// get this report.
+    Hosts {
+        /// The time at which the steps had ended, by the agent's clock.
+        time: Time,
+        /// The contacted and the refused hosts.
+        hosts: Box<HostUse>,
+    },
     /// The agent has saved the files that the task keeps for download. The engine only keeps the
     /// totals for events, because the coordinator stores artifacts separately from runs.
     ArtifactsSaved {
@@ -207,6 +216,7 @@ impl Report {
             | Report::Output { time, .. }
             | Report::SidecarStarted { time, .. }
             | Report::Warning { time, .. }
+            | Report::Hosts { time, .. }
             | Report::ArtifactsSaved { time, .. }
             | Report::DirectoryCachesSaved { time, .. }
             | Report::Observed { time, .. }
@@ -243,6 +253,7 @@ impl Report {
             | Report::Prepared { time, .. }
             | Report::Tested { time, .. }
             | Report::Warning { time, .. }
+            | Report::Hosts { time, .. }
             | Report::ArtifactsSaved { time, .. }
             | Report::DirectoryCachesSaved { time, .. }
             | Report::Observed { time, .. }

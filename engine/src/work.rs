@@ -160,6 +160,9 @@ pub struct Requirements {
     /// Whether the agent must be able to save only the changes of a claim.
     #[serde(skip)]
     pub saves_layers: bool,
+    /// Whether the agent must be able to enforce a list of hosts.
+    #[serde(skip)]
+    pub limits_hosts: bool,
     /// What the attempt needs from the store of the cluster's files. The leader only sets it while the
     /// store fails; see [`crate::Engine::store_use`].
     #[serde(skip)]

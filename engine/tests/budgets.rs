@@ -412,6 +412,7 @@ fn secrets_and_config_maps_count_towards_the_shared_limit_even_while_a_run_waits
             let submission = Box::new(Submission {
                 run_id,
                 can_be_released: true,
+                host_limits: Default::default(),
                 materials_size: Some(8 << 20),
                 ..super::origins::with(super::origins::fork(7), run)
             });

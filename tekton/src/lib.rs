@@ -15,6 +15,7 @@ pub mod embed;
 pub mod external_secret;
 pub mod flags;
 pub mod graph;
+pub mod hosts;
 pub mod ignored;
 pub mod json;
 pub mod k8s;

@@ -12,7 +12,7 @@ mod limited_secrets;
 mod manual_start;
 pub mod namespaces;
 mod organisations;
-mod reviews;
+pub mod reviews;
 mod run_names;
 mod same_names;
 mod secrets;

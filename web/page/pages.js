@@ -9,7 +9,7 @@
 export const PAGE_MODULES = {
   run: [
     'run.js', 'actions.js', 'activity.js', 'ansi.js', 'excerpt.js', 'files.js', 'graph.js', 'layout.js', 'lines.js', 'log.js',
-    'logrow.js', 'pane.js', 'tasklist.js', 'tasks.js', 'artifacts.js', 'criticalpath.js', 'cacheuse.js', 'reproduce.js',
+    'logrow.js', 'pane.js', 'tasklist.js', 'tasks.js', 'artifacts.js', 'criticalpath.js', 'cacheuse.js', 'hostuse.js', 'reproduce.js',
     'commands.js', 'sections.js', 'approval.js', 'facts.js',
   ],
   repository: ['repository.js'],

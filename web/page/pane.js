@@ -3,6 +3,7 @@
 import { createPersistentStore, createStore, html, useEffect, useLayoutEffect, useRef, useState } from './base.js';
 import { buildQuery, toApiError } from './api.js';
 import { CacheNotes, OriginalRunLink, describeHit } from './cacheuse.js';
+import { HostNotes } from './hostuse.js';
 import { Duration } from './clocks.js';
 import { formatRunCommand } from './commands.js';
 import { ErrorNotice, WithCode, copyToClipboard, useApi } from './components.js';
@@ -64,6 +65,7 @@ export function LogPane({ view, selection }) {
     </div>
     ${run?.warnings && html`<ul class="caches warnings" aria-label="Warnings">${run.warnings.map((/** @type {string} */ warning) => html`<li key=${warning}><b>Warning:</b> <${WithCode} text=${sanitize(warning.replace(/^warning: /, ''))} /></li>`)}</ul>`}
     <${CacheNotes} attempt=${attempt} />
+    <${HostNotes} attempt=${attempt} />
     ${attempt?.steps?.some((/** @type {Step} */ entry) => entry.startedAt)
       ? html`<${AttemptLog} key=${`${view.run.id} ${run.name} ${attemptNumber} ${attempt.placement}`} view=${view} selection=${selection} upcoming=${upcoming} />`
       : html`<${StepList} steps=${[]} upcoming=${upcoming} /><div class="why"><${StatusIcon} status=${taskStatus(task)} /><p>${sanitize(describeHit(attempt) || notStartedReason(view, task) || run?.why || attempt?.message || 'This task has not started yet.')}

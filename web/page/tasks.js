@@ -81,8 +81,8 @@ function updateTaskRun(run, event) {
     case 'task-retry':
     case 'task-lost': {
       const attemptStatus = kind === 'task-lost' ? 'lost' : status;
-      const { cache, directoryCaches, directoryCachesSavedMs } = event;
-      const finishAttempt = (/** @type {Attempt} */ attempt) => ({ ...attempt, status: attemptStatus, endedAt: time, message, cache, directoryCaches, directoryCachesSavedMs });
+      const { cache, directoryCaches, directoryCachesSavedMs, hosts } = event;
+      const finishAttempt = (/** @type {Attempt} */ attempt) => ({ ...attempt, status: attemptStatus, endedAt: time, message, cache, directoryCaches, directoryCachesSavedMs, hosts });
       return { ...updateAttempt(run, event, finishAttempt), status: kind === 'task-end' ? status : 'waiting', why: message };
     }
     default: return { ...updateAttempt(run, event, (attempt) => updateStep(attempt, event)), status: 'running' };

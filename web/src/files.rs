@@ -30,7 +30,7 @@ macro_rules! files {
 }
 
 /// The files in the `page/` directory, embedded in the binary.
-static EMBEDDED: [Embedded; 78] = files![
+static EMBEDDED: [Embedded; 79] = files![
     "actions.js"
     "activity.js"
     "agents.js"
@@ -42,6 +42,7 @@ static EMBEDDED: [Embedded; 78] = files![
     "base.js"
     "caches.js"
     "cacheuse.js"
+    "hostuse.js"
     "chart.js"
     "clocks.js"
     "cluster.js"

@@ -22,6 +22,7 @@ use tenon_task::failure::Failure;
 use tenon_task::image_resolution::ImageIdentity;
 use tenon_task::lending::OwnershipHelper as _;
 use tenon_task::pod::{DefaultEnv, PodPlan, READY_CONTENT, VisibleFiles};
+use tenon_task::policy::AddressRange;
 use tenon_task::probe::SidecarAccess;
 use tenon_task::record::{ContainerDetails, RecordFile};
 use tenon_task::runner::images::has_cached_result;
@@ -38,10 +39,11 @@ use super::memory_volumes::MemoryVolumes;
 use super::pinned_mounts::PinnedMounts;
 use super::remote::RelayConnection;
 use super::sidecar::DockerSidecar;
-use super::{DockerBackend, error, error_output, labels};
+use super::{DockerBackend, error, error_output, labels, network};
 use crate::error::DockerFailure as _;
 
 pub(super) mod caches;
+mod connection;
 mod creation;
 mod events;
 mod remove;
@@ -56,6 +58,8 @@ use termination::wait_until_unavailable;
 const PAUSE_CONTAINER: &str = "pause";
 /// The name of the helper container that holds the [`PinnedMounts`] of an attempt.
 const PIN_CONTAINER: &str = "mounts";
+/// The name of the attempt's own network on Podman.
+const OWN_NETWORK: &str = "network";
 /// The value of the [`labels::CONTAINER`] label on in-memory Docker volumes.
 const MEMORY_VOLUMES: &str = "memory";
 /// The timeout for requests to a Docker daemon that has probably failed.
@@ -163,10 +167,15 @@ impl<'a> DockerContainers<'a> {
         labels::container_name(&self.attempt.key, container)
     }
 
-    fn find_pinned_mounts(&mut self, plan: &PodPlan) {
-        // A shell can run while the containers of its attempt still exist.
+    /// Returns the name of a part of the attempt of which each shell needs its own, because a shell
+    /// can run while the containers of its attempt still exist.
+    fn unshared_name(&self, part: &str) -> String {
         let prefix = if self.interactive.is_some() { "interactive-" } else { "" };
-        let name = self.name(&format!("{prefix}{PIN_CONTAINER}"));
+        self.name(&format!("{prefix}{part}"))
+    }
+
+    fn find_pinned_mounts(&mut self, plan: &PodPlan) {
+        let name = self.unshared_name(PIN_CONTAINER);
         self.pinned =
             PinnedMounts::find(plan, name, self.attempt.dir.root(), self.backend.is_podman);
     }
@@ -295,6 +304,14 @@ impl Containers for DockerContainers<'_> {
         use tenon_task::policy::UserIsolation;
         let is_remapped = self.backend.user_mapping.is_remapped();
         if is_remapped { UserIsolation::OrdinaryContainers } else { UserIsolation::None }
+    }
+
+    fn can_limit_hosts(&self) -> bool {
+        self.backend.can_limit_hosts()
+    }
+
+    async fn task_networks(&self) -> Vec<AddressRange> {
+        network::list_task_addresses(&self.backend.docker).await
     }
 
     fn has_images(&self) -> bool {

@@ -20,9 +20,12 @@ const HELD_VOLUMES_DIR: &str = "/tekton/.volumes";
 /// The network that a container uses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Network {
-    /// The container has its own network, which the other containers of the attempt can join. It
-    /// also provides the host name and the hosts file.
-    Own,
+    /// The container has its own network namespace, which is connected to this network of the daemon.
+    /// The other containers of the attempt can join it. It also provides the host name and the hosts
+    /// file.
+    Own(String),
+    /// Like `Own`, but with nothing except a loopback interface.
+    Disconnected,
     /// The container joins the network of the container with this name.
     Join(String),
     /// The container uses the network of the machine, without isolation.
@@ -76,9 +79,10 @@ pub fn step_container(
 pub fn pause_container(
     pod: &PodPlan,
     image: &str,
+    network: &Network,
     labels: HashMap<String, String>,
 ) -> ContainerCreateBody {
-    let mut body = base(pod, image, &Network::Own, labels, &[ENTRYPOINT, "pause"]);
+    let mut body = base(pod, image, network, labels, &[ENTRYPOINT, "pause"]);
     body.user = Some("0".to_owned());
     body.working_dir = Some("/".to_owned());
     apply_permissions(body.host_config.get_or_insert_default(), &no_permissions());
@@ -179,20 +183,27 @@ fn base(
     labels: HashMap<String, String>,
     entrypoint: &[&str],
 ) -> ContainerCreateBody {
-    let is_owner = *network == Network::Own;
+    let has_dns = matches!(network, Network::Own(_));
+    let is_disconnected = *network == Network::Disconnected;
+    let is_owner = has_dns || is_disconnected;
     let host = HostConfig {
         log_config: Some(error_output::log_config()),
         network_mode: Some(match network {
-            Network::Own => "default".to_owned(),
+            Network::Own(name) => name.clone(),
+            Network::Disconnected => "none".to_owned(),
             Network::Join(owner) => format!("container:{owner}"),
             Network::Host => "host".to_owned(),
         }),
         // The container that owns the network provides the hosts file and `resolv.conf` for all
         // containers.
         extra_hosts: is_owner.then(|| extra_hosts(pod)),
-        dns: unless_empty(is_owner, &pod.dns.nameservers),
-        dns_search: unless_empty(is_owner, &pod.dns.searches),
-        dns_options: unless_empty(is_owner, &pod.dns.options),
+        dns: unless_empty(has_dns, &pod.dns.nameservers),
+        dns_search: unless_empty(has_dns, &pod.dns.searches),
+        dns_options: unless_empty(has_dns, &pod.dns.options),
+        // Unlike Docker, Podman would not let every user listen on a named port such as 22.
+        sysctls: is_disconnected.then(|| {
+            HashMap::from([("net.ipv4.ip_unprivileged_port_start".to_owned(), "0".to_owned())])
+        }),
         ..HostConfig::default()
     };
     ContainerCreateBody {
@@ -213,8 +224,8 @@ fn base(
 
 /// Returns `None` for an empty list, so that the Docker daemon applies its defaults. Sending an
 /// empty list would override them.
-fn unless_empty(is_owner: bool, list: &[String]) -> Option<Vec<String>> {
-    (is_owner && !list.is_empty()).then(|| list.to_vec())
+fn unless_empty(has_dns: bool, list: &[String]) -> Option<Vec<String>> {
+    (has_dns && !list.is_empty()).then(|| list.to_vec())
 }
 
 fn extra_hosts(pod: &PodPlan) -> Vec<String> {
@@ -222,6 +233,8 @@ fn extra_hosts(pod: &PodPlan) -> Vec<String> {
     for (address, names) in &pod.host_aliases {
         hosts.extend(names.iter().map(|name| format!("{name}:{address}")));
     }
+    // Without a network, the daemon does not add the container's own name.
+    hosts.extend(pod.limited_network.as_ref().map(|_| format!("{}:127.0.0.1", pod.hostname)));
     hosts
 }
 

@@ -29,6 +29,7 @@ mod lending;
 mod memory_volumes;
 mod monitor;
 mod native;
+mod network;
 mod pinned_mounts;
 mod processes;
 pub mod registry;
@@ -104,6 +105,8 @@ pub struct DockerBackend {
     user_mapping: UserMapping,
     known_users: attempt::caches::KnownUsers,
     orphans: Mutex<Orphans>,
+    /// Makes concurrent attempts create the shared network only once.
+    network_lock: tokio::sync::Mutex<()>,
 }
 
 impl DockerBackend {
@@ -155,6 +158,7 @@ impl DockerBackend {
         Ok(DockerBackend {
             images: Images::new(docker.clone(), &options),
             orphans: Mutex::default(),
+            network_lock: tokio::sync::Mutex::default(),
             known_users: Default::default(),
             tree_remover: tree::TreeRemover::new(
                 docker.clone(),
@@ -206,15 +210,15 @@ impl DockerBackend {
         self.runs_dir().join(run_id)
     }
 
-    /// Removes the containers that have the given label and match a predicate. Returns the number
-    /// removed. The predicate receives the container's owner name and whether it is a helper
+    /// Removes the containers and networks that have the given label and match a predicate. Returns
+    /// the number removed. The predicate receives the owner's name and whether the object is a helper
     /// container.
     async fn remove_containers(
         &self,
         label: String,
         which: impl Fn(&str, bool) -> bool,
     ) -> Result<usize, BackendError> {
-        let filters = std::collections::HashMap::from([("label", vec![label])]);
+        let filters = std::collections::HashMap::from([("label", vec![label.as_str()])]);
         let options = ListContainersOptionsBuilder::default().all(true).filters(&filters).build();
         let listed = self.docker.list_containers(Some(options)).await;
         let found = listed.map_err(|error| BackendError {
@@ -229,7 +233,7 @@ impl DockerBackend {
             which(&owner, is_helper).then_some(container.id?)
         });
         let mut ids: Vec<String> = ids.collect();
-        let found = ids.len();
+        let mut found = ids.len();
         // Podman removes the container that owns a network only after those that use it. A second
         // pass removes the rest.
         for _ in 0..1 + usize::from(self.is_podman) {
@@ -238,6 +242,9 @@ impl DockerBackend {
                 removed.is_err().then_some(id)
             });
             ids = join_all(removals).await.into_iter().flatten().collect();
+        }
+        if self.is_podman {
+            found += network::remove_own(&self.docker, &label, |owner| which(owner, false)).await;
         }
         Ok(found - ids.len())
     }
@@ -303,6 +310,11 @@ impl Backend for DockerBackend {
 
     fn cache_support(&self) -> Option<&dyn CacheSupport> {
         self.remote_files.is_none().then_some(self as &dyn CacheSupport)
+    }
+
+    fn can_limit_hosts(&self) -> bool {
+        // A Unix socket cannot be copied to another machine.
+        self.remote_files.is_none()
     }
 
     fn prepare<'a>(&'a self, run: &'a RunSpec) -> BoxFuture<'a, Result<(), BackendError>> {

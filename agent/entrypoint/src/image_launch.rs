@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use crate::wire::{DecodeError, Decoder, Encoder};
 
-const SANDBOX_MAGIC: &[u8; 8] = b"TENSBOX2";
+const SANDBOX_MAGIC: &[u8; 8] = b"TENSBOX3";
 
 /// The user and group IDs of the machine to which [`TaskUsers::Shifted`] maps the IDs from 0
 /// upwards. Neither `useradd` nor systemd assigns them.
@@ -177,8 +177,10 @@ impl ImageLaunch {
 pub struct Sandbox {
     /// Whether to create a user namespace in which the caller is root and the only user.
     pub user_namespace: bool,
-    /// The command that connects a new network namespace to the host's network. The path of the
-    /// namespace is appended to it. If the command is empty, the task uses the host's network.
+    /// Whether the task gets a network of its own, instead of the host's.
+    pub has_own_network: bool,
+    /// The command that connects this network to the host's. The path of the namespace is appended
+    /// to it. If the command is empty, the network has only a loopback interface.
     pub network_command: Vec<String>,
     /// The tap interface to create before `network_command` runs. If `None`, the command creates
     /// the interface itself.
@@ -218,6 +220,7 @@ impl Sandbox {
         let mut e = Encoder::default();
         e.bytes.extend_from_slice(SANDBOX_MAGIC);
         e.bool(self.user_namespace);
+        e.bool(self.has_own_network);
         e.strings(&self.network_command);
         e.option(self.tap.as_ref(), |e, tap| {
             e.str(&tap.name);
@@ -245,6 +248,7 @@ impl Sandbox {
         }
         let sandbox = Self {
             user_namespace: d.bool()?,
+            has_own_network: d.bool()?,
             network_command: d.strings()?,
             tap: d.option(|d| {
                 Ok(TapInterface {

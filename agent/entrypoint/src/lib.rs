@@ -35,7 +35,8 @@ pub use launch::{
     ShiftedHost, Source,
 };
 pub use spec::{
-    Certificates, CredentialFile, Mode, OnError, SpanEndpoint, Spec, WaitFile, When, WhenOperator,
+    Certificates, CredentialFile, Mode, NamedPort, OnError, ProxyEndpoint, SpanEndpoint, Spec,
+    WaitFile, When, WhenOperator,
 };
 pub use typed::{TerminalInput, TerminalSize, TypedReader};
 pub use wire::DecodeError;

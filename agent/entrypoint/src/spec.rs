@@ -6,9 +6,11 @@
 //! the entrypoint always have the same version, so no compatibility is needed. The version only
 //! serves to detect errors.
 
+use std::net::Ipv4Addr;
+
 use crate::wire::{DecodeError, Decoder, Encoder};
 
-const MAGIC: &[u8; 8] = b"TENSPEC6";
+const MAGIC: &[u8; 8] = b"TENSPEC7";
 
 /// The configuration that tells the entrypoint what to run in a container. The default value
 /// describes a step that has no command and accesses no files.
@@ -105,6 +107,8 @@ pub struct Spec {
     pub certificates: Option<Certificates>,
     /// The agent's endpoint for the spans of the command, if it has one.
     pub span_endpoint: Option<SpanEndpoint>,
+    /// The agent's proxy, if the task has a list of hosts instead of a network.
+    pub proxy: Option<ProxyEndpoint>,
     /// Whether the command also runs if an earlier step has failed. Later steps still see that
     /// failure.
     pub runs_after_failure: bool,
@@ -121,6 +125,24 @@ pub struct SpanEndpoint {
     pub socket: String,
     /// The secret that the path of each request must begin with.
     pub token: String,
+}
+
+/// The HTTP proxy of the agent, through which a command reaches the allowed hosts.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ProxyEndpoint {
+    /// The path of the Unix socket in the container.
+    pub socket: String,
+    /// The value of the variable `NO_PROXY`.
+    pub no_proxy: String,
+    pub named_ports: Vec<NamedPort>,
+}
+
+/// A port of a loopback address whose connections go to the same port of another host.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NamedPort {
+    pub address: Ipv4Addr,
+    pub port: u16,
+    pub host: String,
 }
 
 /// The CA certificates that the command trusts in addition to those of its image.
@@ -259,6 +281,15 @@ impl Spec {
             e.str(&endpoint.socket);
             e.str(&endpoint.token);
         });
+        e.option(self.proxy.as_ref(), |e, proxy| {
+            e.str(&proxy.socket);
+            e.str(&proxy.no_proxy);
+            e.list(&proxy.named_ports, |e, named| {
+                e.u32(named.address.into());
+                e.u32(named.port.into());
+                e.str(&named.host);
+            });
+        });
         e.bool(self.runs_after_failure);
         e.option(self.skip_file.as_deref(), Encoder::str);
         e.list(&self.earlier_steps, |e, step| e.bytes(&step.encode()));
@@ -328,6 +359,15 @@ impl Spec {
                 })
             })?,
             span_endpoint: d.option(|d| Ok(SpanEndpoint { socket: d.str()?, token: d.str()? }))?,
+            proxy: d.option(|d| {
+                let (socket, no_proxy) = (d.str()?, d.str()?);
+                let named_ports = d.list(|d| {
+                    let address = d.u32()?.into();
+                    let port = d.u32()?.try_into().map_err(|_| DecodeError("invalid port"))?;
+                    Ok(NamedPort { address, port, host: d.str()? })
+                })?;
+                Ok(ProxyEndpoint { socket, no_proxy, named_ports })
+            })?,
             runs_after_failure: d.bool()?,
             skip_file: d.option(Decoder::str)?,
             earlier_steps: d.list(|d| Self::decode(d.bytes()?))?,
@@ -371,6 +411,15 @@ mod tests {
             others_files: true,
             is_native: true,
             no_network: true,
+            proxy: Some(ProxyEndpoint {
+                socket: "/tekton/.spec/proxy".into(),
+                no_proxy: "localhost".into(),
+                named_ports: vec![NamedPort {
+                    address: Ipv4Addr::new(127, 3, 0, 1),
+                    port: 22,
+                    host: "git.test".into(),
+                }],
+            }),
             credentials_dir: "/tekton/creds".into(),
             credentials: vec![CredentialFile { path: ".ssh/id_x".into(), contents: vec![0, 255] }],
             stdout_path: Some("/workspace/out".into()),

@@ -20,7 +20,7 @@ use tenon_task::failure::Failure;
 use tenon_task::image_resolution::ImageIdentity;
 use tenon_task::lending::OwnershipHelper as _;
 use tenon_task::pod::{self, DefaultEnv, PodPlan, SPEC_FILE, VisibleFiles};
-use tenon_task::policy::{HOST_NAME, UserIsolation};
+use tenon_task::policy::{AddressRange, HOST_NAME, UserIsolation};
 use tenon_task::probe::SidecarAccess;
 use tenon_task::process;
 use tenon_task::proxies::proxy_variables;
@@ -34,6 +34,7 @@ use tokio::task::JoinSet;
 
 use super::launcher::{Launcher, LauncherResult, RecoveredLauncher};
 use super::oom_kills::OomBaseline;
+use super::runtime::Runtime;
 use super::runtime::sandbox::Sandbox;
 use super::runtime::task::{ContainerInfo, ImageLocks, ImagePlan};
 use super::sidecar::HostSidecar;
@@ -308,6 +309,15 @@ impl Containers for HostContainers<'_> {
 
     fn user_isolation(&self) -> UserIsolation {
         self.backend.runtime.as_ref().map_or(UserIsolation::None, |_| UserIsolation::PerTask)
+    }
+
+    fn can_limit_hosts(&self) -> bool {
+        self.backend.can_limit_hosts()
+    }
+
+    async fn task_networks(&self) -> Vec<AddressRange> {
+        let runtime = self.backend.runtime.as_ref();
+        runtime.and_then(Runtime::task_addresses).into_iter().collect()
     }
 
     fn has_images(&self) -> bool {

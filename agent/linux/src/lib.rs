@@ -269,6 +269,10 @@ impl Backend for HostBackend {
         self.runtime.as_ref().map(|runtime| runtime as &dyn CacheSupport)
     }
 
+    fn can_limit_hosts(&self) -> bool {
+        self.runtime.is_some()
+    }
+
     fn prepare<'a>(&'a self, run: &'a RunSpec) -> BoxFuture<'a, Result<(), BackendError>> {
         Box::pin(async move { own_directory(&self.run_dir(&run.run_id), &self.options.owner) })
     }

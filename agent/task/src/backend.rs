@@ -40,6 +40,11 @@ pub trait Backend: Send + Sync {
         None
     }
 
+    /// Returns whether the backend can enforce a list of hosts.
+    fn can_limit_hosts(&self) -> bool {
+        false
+    }
+
     /// Creates the resources shared by all attempts of a run, such as the run's directory. The
     /// agent calls this before each attempt, so it is idempotent.
     fn prepare<'a>(&'a self, run: &'a RunSpec) -> BoxFuture<'a, Result<(), BackendError>>;

@@ -13,6 +13,7 @@ use crate::cache_support::IdMapping;
 use crate::failure::Failure;
 use crate::image_resolution::ImageIdentity;
 use crate::pod::{self, DefaultEnv, PodPlan, VisibleFiles};
+use crate::policy::AddressRange;
 use crate::probe::SidecarAccess;
 use crate::record::{ContainerDetails, RecordFile};
 use crate::running_attempt::Attempt;
@@ -89,6 +90,16 @@ pub trait Containers: Send + Sync {
     /// machine.
     fn user_isolation(&self) -> crate::policy::UserIsolation {
         crate::policy::UserIsolation::None
+    }
+
+    /// Returns whether the backend honours [`PodPlan::limited_network`], and its containers can
+    /// connect to Unix sockets of the agent.
+    fn can_limit_hosts(&self) -> bool {
+        false
+    }
+    /// Returns the networks in which this machine can reach the containers of tasks.
+    fn task_networks(&self) -> impl Future<Output = Vec<AddressRange>> + Send {
+        ready(Vec::new())
     }
 
     /// Returns whether the containers run in images, rather than with the programs of the machine.

@@ -26,6 +26,7 @@ mod failed_steps;
 #[cfg(test)]
 mod format_tests;
 mod graph;
+mod hosts;
 mod id_tokens;
 mod images;
 mod input;
@@ -219,6 +220,7 @@ fn execute(coordinators: &CoordinatorCommands) -> Result<Exit, Failure> {
         Command::Pools(args) => pools::pools(&args.command, server),
         Command::Executors(args) => executors::executors(&args.command, server),
         Command::Claims(args) => claims::claims(&args.command, &state_dir, server),
+        Command::Hosts(args) => hosts::hosts(&args.command, server),
         Command::Quotas(args) => quotas::quotas(&args.command, server),
         Command::Sinks(args) => sinks::sinks(&args.command, server),
         Command::Steps(args) => steps::steps(&args.command),

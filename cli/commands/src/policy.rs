@@ -67,6 +67,7 @@ pub fn create_policy(
         step_memory: args.step_memory_mib.map(|mib| mib << 20),
         total_memory: None,
         host_ports,
+        private_addresses: args.allow_address.clone(),
         workspace_directories: Vec::new(),
         project_directories: Vec::new(),
         socket: match endpoint() {

@@ -103,6 +103,7 @@ pub fn prepare(
         timeout: None,
         parallel: parent.parallel,
         cache: parent.run.metadata().annotations.get(MODE).cloned(),
+        records_hosts: parent.host_limits.is_recording,
         for_cluster: None,
         traceparent: Some(trace.traceparent(&attempt.span_id())),
         tracestate: trace_state::read(&parent.run),
@@ -126,6 +127,7 @@ pub fn prepare(
     let prepared = prepared?.into_iter().next();
     let mut prepared = prepared.ok_or_else(|| "the task contains no run".to_owned())?;
     prepared.materials.limited.clone_from(&materials.limited);
+    prepared.submission.host_limits.forge.clone_from(&parent.host_limits.forge);
     let task = annotation(PARENT_TASK);
     prepared.submission.context = Some(Box::new(RunContext {
         commit: parent.context.as_ref().and_then(|context| context.commit.clone()),

@@ -6,9 +6,10 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 use tenon_engine::RunId;
+use tenon_engine::task_cache::HIDDEN_SECRET_MARK;
 use tenon_intake::RunMaterials;
 use tenon_proto::agent::v1::{AttemptId, TaskInvocation};
-use tenon_replica::{history, masking};
+use tenon_replica::{history, host_limits_to_wire, masking};
 use tenon_tekton::Object;
 use tenon_tekton::budget::{Budget, LIMIT_EXCEEDED};
 use tenon_tekton::k8s::Secret;
@@ -76,6 +77,8 @@ impl EndedRun {
         let config_maps = self.original.config_maps.clone();
         let materials = RunMaterials { config_maps, secrets, ..RunMaterials::default() };
         let values = materials.values_to_mask();
+        let has_secret_values = serde_json::to_string(&task_run.spec)
+            .map_or(true, |json| json.contains(HIDDEN_SECRET_MARK));
         let task_run = restore_secrets(task_run, &values)?;
         let status = status_of(&task_run, attempt).cloned().unwrap_or_default();
         let spec = status.task_spec.clone().unwrap_or_default();
@@ -97,6 +100,7 @@ impl EndedRun {
             budget: &Budget::new(),
         })?;
         let pod = planned.pod;
+        let host_limits = pod.select_host_limits(&submission.host_limits, has_secret_values);
         let objects = materials.select(&pod, &[]);
         let directories = pod.claims().into_keys().filter_map(|name| {
             let directory = claims.get(&format!("{}/{name}", pod.namespace))?;
@@ -110,6 +114,7 @@ impl EndedRun {
             config_maps_json: objects.config_maps_json,
             secrets_json: objects.secrets_json,
             mask: values,
+            host_limits_json: host_limits_to_wire(&host_limits),
             ..TaskInvocation::default()
         };
         Ok(AttemptEnvironment { task, left: step_files(&status) })

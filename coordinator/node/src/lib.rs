@@ -27,6 +27,7 @@ mod event_delivery;
 mod executors;
 mod full_disks;
 mod handle;
+pub mod host_lists;
 mod id_tokens;
 pub mod identity;
 mod log_export;

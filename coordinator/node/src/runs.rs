@@ -118,6 +118,7 @@ impl Handle {
         context.has_warm_caches = true;
         prepared.submission.context = Some(context);
         self.add_namespace_defaults(&mut prepared.submission).await?;
+        self.add_host_lists(&mut prepared, &origin).await?;
         origin.correct_labels(&mut prepared.submission.run.metadata_mut().labels);
         let (is_pull_request, pool) = (origin.is_proposal(), origin.pool());
         self.shared.start_pauses.wait(&pool, deadline).await;

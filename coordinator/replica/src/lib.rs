@@ -45,3 +45,4 @@ pub use error::{Error, Result};
 pub use replica::command;
 pub use waiting::Token;
 pub use wire::attempt_from_wire;
+pub use wire::host_limits_to_wire;

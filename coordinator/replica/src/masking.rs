@@ -128,6 +128,9 @@ impl SecretValues {
                 images.for_each(|image| self.hide_text(image, &|_| false, budget));
             }
             Report::Warning { message, .. } => self.mask(message, budget),
+            Report::Hosts { hosts, .. } => {
+                hosts.texts_mut().for_each(|text| self.mask(text, budget));
+            }
             Report::Tested { tests, .. } => {
                 tests
                     .warnings
@@ -291,6 +294,7 @@ pub(crate) fn needs_index(report: &Report) -> bool {
         Report::Prepared { prepared, .. } => !prepared.pulls.is_empty(),
         Report::Observed { .. }
         | Report::Tested { .. }
+        | Report::Hosts { .. }
         | Report::Warning { .. }
         | Report::DirectoryCachesSaved { .. } => true,
         _ => false,

@@ -5,6 +5,7 @@
 
 use tenon_engine::Report;
 use tenon_engine::cluster_run::Observation;
+use tenon_engine::host_use::HostUse;
 use tenon_engine::report::{Ending, Outcome, StepEnd};
 use tenon_journal::output::format_size;
 
@@ -20,6 +21,7 @@ pub(crate) fn limit_report(report: &mut Report, max_proposal_bytes: usize) {
     match report {
         Report::StepEnded { end, .. } => shorten(&mut end.message),
         Report::Warning { message, .. } => shorten(message),
+        Report::Hosts { hosts, .. } => hosts.limit_values(),
         Report::Prepared { prepared, .. } => {
             prepared.pulls.iter_mut().for_each(|pull| shorten(&mut pull.image));
         }
@@ -54,6 +56,7 @@ pub(crate) fn limit_report(report: &mut Report, max_proposal_bytes: usize) {
             fail_step(end, message);
         }
         Report::Prepared { prepared, .. } => prepared.pulls.clear(),
+        Report::Hosts { hosts, .. } => **hosts = HostUse { truncated: true, ..HostUse::default() },
         Report::Observed { observation, .. } => match observation.as_mut() {
             Observation::TaskRun(task_run) => {
                 (task_run.params, task_run.steps, task_run.sidecars) = Default::default();

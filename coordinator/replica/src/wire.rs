@@ -3,6 +3,7 @@
 
 use tenon_engine::cluster_run::{DelegatedTask, LogCursor, Observation, ObservedTaskRun, Verdict};
 use tenon_engine::directory_cache::{DirectoryCacheStatus, DirectoryCacheUse, SavedDirectoryCache};
+use tenon_engine::host_use::{HostUse, RefusedHost};
 use tenon_engine::preparation::{Preparation, Pull};
 use tenon_engine::report::{ArtifactFiles, Ending, Outcome, StepEnd, Transfer, WorkspaceUse};
 use tenon_engine::task_cache::{CachedResult, InputsRequest, InputsUse, Snapshot};
@@ -10,6 +11,7 @@ use tenon_engine::test_summary::{TestFailure, TestSummary};
 use tenon_engine::usage::ResourceUsage;
 use tenon_engine::{AttemptId, Report, RunId, Time};
 use tenon_proto::agent::v1 as proto;
+use tenon_tekton::hosts::HostLimits;
 
 /// The error for an agent message that lacks a required field. Contains the field name. It
 /// indicates a buggy agent or one from a newer release.
@@ -82,6 +84,7 @@ pub fn report_from_wire(report: proto::Report) -> Result<(AttemptId, Report), Mi
         }
         What::Warning(warning) => Report::Warning { time, message: warning.message },
         What::Tested(tested) => Report::Tested { time, tests: Box::new(tested_from_wire(tested)) },
+        What::Hosts(hosts) => Report::Hosts { time, hosts: Box::new(hosts_from_wire(hosts)) },
         What::Observed(observed) => {
             Report::Observed { time, observation: Box::new(observation_from_wire(observed)?) }
         }
@@ -235,6 +238,24 @@ fn prepared_from_wire(prepared: proto::Prepared) -> Preparation {
     };
     let pulls = prepared.pulls.into_iter().map(pull).collect();
     Preparation { duration_ms: millis(prepared.duration_ms), pulls }
+}
+
+fn hosts_from_wire(hosts: proto::HostUse) -> HostUse {
+    let to_refusal = |proto::RefusedHost { host, message }| RefusedHost { host, message };
+    HostUse {
+        contacted: hosts.contacted,
+        refused: hosts.refused.into_iter().map(to_refusal).collect(),
+        truncated: hosts.truncated,
+        recorded: hosts.is_recording.then_some(hosts.recorded),
+    }
+}
+
+/// Encodes the value of `TaskInvocation.host_limits_json`.
+pub fn host_limits_to_wire(limits: &HostLimits) -> String {
+    if limits.is_default() {
+        return String::new();
+    }
+    serde_json::to_string(limits).expect("the limits have only string keys, so they are valid JSON")
 }
 
 fn tested_from_wire(tested: proto::Tested) -> TestSummary {

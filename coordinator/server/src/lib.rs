@@ -19,6 +19,7 @@ pub mod events;
 mod fault;
 mod former_members;
 mod grpc;
+mod host_lists;
 mod http;
 mod identity;
 mod json_response;

@@ -35,21 +35,21 @@ const MAX_LIMIT_ENTRIES: usize = 100;
 const MAX_LIMIT_ENTRY_BYTES: usize = 255;
 
 /// The namespace or the repository to which a Secret belongs.
-struct SecretOwner {
-    namespace: String,
+pub(crate) struct SecretOwner {
+    pub namespace: String,
     /// The name of the repository, or empty for a Secret of the namespace.
-    repository: String,
+    pub repository: String,
 }
 
 impl SecretOwner {
-    fn key(&self, name: &str) -> ObjectKey {
+    pub fn key(&self, name: &str) -> ObjectKey {
         match &*self.repository {
             "" => ObjectKey::new(SECRET, &self.namespace, name),
             repository => ObjectKey::new(REPOSITORY_SECRET, &repository_scope(repository), name),
         }
     }
 
-    fn describe(&self) -> String {
+    pub fn describe(&self) -> String {
         match &*self.repository {
             "" => format!("the namespace {}", self.namespace),
             repository => format!("the repository {repository}"),
@@ -229,7 +229,7 @@ impl Api {
 
     /// Determines the namespace or repository that a request refers to. Fails if the caller has no
     /// access to it.
-    async fn find_secret_owner(
+    pub(crate) async fn find_secret_owner(
         &self,
         namespace: &str,
         repository: &str,

@@ -26,6 +26,11 @@ pub(super) fn mark_for_cluster(
     if !submission.delegated {
         return Ok(());
     }
+    if submission.limits_hosts() {
+        let why = "a Kubernetes cluster can neither enforce nor record a list of hosts: use another \
+                   backend, or replace tenon.dev/allowed-hosts with a NetworkPolicy";
+        return Err(Error::request("backend", codes::INVALID_FOR_CLUSTER, why.to_owned()));
+    }
     crate::job_steps::merge_job_steps(submission)?;
     crate::copy_steps::add_copy_steps(submission)?;
     copy_directories(&mut submission.run);

@@ -3,6 +3,7 @@
 pub use tenon_tekton::codes::*;
 
 pub const ANNOTATION_CHECKOUT: &str = "annotation/checkout"; // The annotation `tenon.dev/checkout` is invalid.
+pub const ANNOTATION_HOSTS: &str = "annotation/hosts"; // The annotation `tenon.dev/allowed-hosts` or `tenon.dev/record-hosts` is invalid or misplaced.
 pub const ANNOTATION_MISSING: &str = "annotation/missing"; // A Task or Pipeline that an annotation names cannot be fetched.
 pub const ANNOTATION_PIPELINES_AS_CODE: &str = "annotation/pipelines-as-code"; // An annotation of Pipelines-as-Code is invalid or unsupported.
 pub const ANNOTATION_SCHEDULE: &str = "annotation/schedule"; // The annotation `tenon.dev/schedule` is invalid.

@@ -99,6 +99,7 @@ pub(super) fn create_submission(
         parallel: request.parallel,
         rerun: None,
         can_be_released: request.front == RequestOrigin::Api,
+        host_limits: Default::default(),
         resolved: BTreeMap::new(),
         to_resolve: false,
         materials_size: None,

@@ -8,7 +8,7 @@ use tenon_tekton::load::{
 };
 use tenon_tekton::{ignored, references, suspicious_text, validate};
 
-use super::{as_code, checkout};
+use super::{as_code, checkout, host_lists};
 
 /// The YAML documents of a request, after they were loaded and validated.
 #[derive(Clone, Debug, Default)]
@@ -74,6 +74,7 @@ fn check_loaded(
     diagnostics.extend(tenon_builtin::check(&loaded.bundle.documents, flags, budget));
     diagnostics.extend(as_code::check(&loaded.bundle.documents));
     diagnostics.extend(checkout::check(&loaded.bundle.documents));
+    diagnostics.extend(host_lists::check(&loaded.bundle.documents));
     diagnostics.extend(tenon_steps::check(&loaded.bundle.documents));
     diagnostics.extend(tenon_engine::task_cache::check(&loaded.bundle.documents));
     LoadedDocuments { bundle: loaded.bundle, diagnostics }

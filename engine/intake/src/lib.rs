@@ -22,6 +22,7 @@ mod draft;
 mod error;
 mod file_exchange;
 pub mod flags;
+mod host_lists;
 mod job_steps;
 mod limited_secrets;
 mod materials;
@@ -110,6 +111,9 @@ pub struct RunRequest {
     /// Whether the runs use the cache of task results: `off` or `refresh`; see
     /// [`tenon_engine::task_cache::recipe::MODE`].
     pub cache: Option<String>,
+    /// Whether the tasks record the hosts that they contact, like with `tenon.dev/record-hosts`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub records_hosts: bool,
     /// Whether a Kubernetes cluster with Tekton executes the runs. Overrides the annotation in the
     /// documents.
     pub for_cluster: Option<bool>,

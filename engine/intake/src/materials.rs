@@ -9,7 +9,7 @@ use tenon_engine::VerifiedOrigin;
 use tenon_engine::custom::Decision;
 use tenon_tekton::connection;
 use tenon_tekton::external_secret::ExternalSecret;
-use tenon_tekton::k8s::{ConfigMap, EnvFromSource, EnvVar, Secret, Volume};
+use tenon_tekton::k8s::{ConfigMap, Secret};
 use tenon_tekton::mask::count_texts;
 use tenon_tekton::pod::Pod;
 
@@ -64,7 +64,7 @@ impl RunMaterials {
     /// Selects the ConfigMaps and Secrets to which a Pod refers in its volumes, environment
     /// variables, credentials and image pull secrets. `approvals` precede the Pod's task.
     pub fn select(&self, pod: &Pod, approvals: &[&Decision]) -> PodMaterials {
-        let names = ReferencedNames::of(pod);
+        let names = pod.referenced_names();
         PodMaterials {
             config_maps_json: to_json(&self.config_maps, &names.config_maps),
             secrets_json: to_json(&self.available_secrets(approvals), &names.secrets),
@@ -77,7 +77,7 @@ impl RunMaterials {
         pod: &'a Pod,
         approvals: &[&Decision],
     ) -> BTreeSet<&'a str> {
-        let mut names = ReferencedNames::of(pod).secrets;
+        let mut names = pod.referenced_names().secrets;
         names.retain(|name| self.available_secret(name, approvals).is_some());
         names
     }
@@ -157,50 +157,6 @@ fn to_json<T: Serialize>(
                 .expect("a Kubernetes object has only string keys, so it is always valid JSON")
         })
         .collect()
-}
-
-#[derive(Default)]
-struct ReferencedNames<'a> {
-    config_maps: BTreeSet<&'a str>,
-    secrets: BTreeSet<&'a str>,
-}
-
-impl<'a> ReferencedNames<'a> {
-    fn of(pod: &'a Pod) -> ReferencedNames<'a> {
-        let mut names = ReferencedNames::default();
-        for step in &pod.steps {
-            names.add_environment(&step.env, &step.env_from);
-        }
-        for sidecar in &pod.sidecars {
-            names.add_environment(&sidecar.env, &sidecar.env_from);
-        }
-        for volume in &pod.volumes {
-            names.add_volume(volume);
-        }
-        names.secrets.extend(pod.credential_secrets.iter().map(String::as_str));
-        names.secrets.extend(pod.image_pull_secrets.iter().map(|secret| secret.name.as_str()));
-        names
-    }
-
-    fn add_environment(&mut self, env: &'a [EnvVar], env_from: &'a [EnvFromSource]) {
-        for source in env.iter().filter_map(|variable| variable.value_from.as_ref()) {
-            self.config_maps.extend(source.config_map_key_ref.iter().map(|key| key.name.as_str()));
-            self.secrets.extend(source.secret_key_ref.iter().map(|key| key.name.as_str()));
-        }
-        for source in env_from {
-            self.config_maps.extend(source.config_map_ref.iter().map(|map| map.name.as_str()));
-            self.secrets.extend(source.secret_ref.iter().map(|secret| secret.name.as_str()));
-        }
-    }
-
-    fn add_volume(&mut self, volume: &'a Volume) {
-        self.config_maps.extend(volume.config_map.iter().map(|map| map.name.as_str()));
-        self.secrets.extend(volume.secret.iter().map(|secret| secret.secret_name.as_str()));
-        for source in volume.projected.iter().flat_map(|projected| &projected.sources) {
-            self.config_maps.extend(source.config_map.iter().map(|map| map.name.as_str()));
-            self.secrets.extend(source.secret.iter().map(|secret| secret.name.as_str()));
-        }
-    }
 }
 
 #[cfg(test)]

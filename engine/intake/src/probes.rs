@@ -42,6 +42,7 @@ pub fn probes(
         timeout: None,
         parallel: None,
         cache: None,
+        records_hosts: false,
         for_cluster: None,
         traceparent: None,
         tracestate: None,

@@ -72,6 +72,7 @@ pub fn prepare_with(
         if let Some(repository) = &request.repository {
             native::offer_repository_credentials(&repository.url, &run.materials, submission);
         }
+        crate::host_lists::set_limits(request, submission);
         submission.check_expansion()?;
         cluster::mark_for_cluster(request, submission, remark)?;
         run.connect_service_accounts();

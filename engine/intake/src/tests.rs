@@ -31,6 +31,7 @@ fn request(text: &str) -> RunRequest {
         timeout: None,
         parallel: None,
         cache: None,
+        records_hosts: false,
         for_cluster: None,
         traceparent: None,
         tracestate: None,

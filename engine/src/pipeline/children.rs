@@ -118,7 +118,7 @@ impl Run {
         };
         let state = &pipeline.tasks[index];
         let budget = &self.materials.budget;
-        let mut object = build(&ChildInput {
+        let input = ChildInput {
             run: &pipeline.object,
             workspaces: &start.workspaces,
             task: &state.task,
@@ -128,8 +128,12 @@ impl Run {
             is_finally: index >= pipeline.dag_len,
             flags: &self.materials.flags,
             budget,
-        })?;
+        };
+        let mut object = build(&input)?;
         let metadata = &mut object.metadata;
+        if self.header.has_rules_of_generation_17() {
+            input.narrow_hosts(metadata)?;
+        }
         metadata.uid = self.id().object_uid("TaskRun", name);
         metadata.creation_timestamp = Some(now.to_seconds_string());
         metadata.generation = 1;

@@ -38,7 +38,7 @@ impl Run {
             return Ok(());
         };
         let (state, name) = (&pipeline.tasks[index], &start.names[position]);
-        let mut object = build_custom_run(&ChildInput {
+        let input = ChildInput {
             run: &pipeline.object,
             workspaces: &start.workspaces,
             task: &state.task,
@@ -48,7 +48,11 @@ impl Run {
             is_finally: index >= pipeline.dag_len,
             flags: &self.materials.flags,
             budget: &self.materials.budget,
-        })?;
+        };
+        let mut object = build_custom_run(&input)?;
+        if self.header.has_rules_of_generation_17() {
+            input.narrow_hosts(&mut object.metadata)?;
+        }
         let budget = &self.materials.budget;
         budget.charge(&display_name(&state.task, &object.spec.params, budget))?;
         TaskPosition::charge(self.position_of(index).as_ref(), budget)?;

@@ -38,6 +38,8 @@ pub enum PlacementObstacle {
     Restore,
     /// The agent cannot save the changes of a task with separate workspaces.
     Layers,
+    /// The agent cannot enforce the list of hosts of the attempt.
+    HostList,
     /// The agent does not accept any new attempts. Contains the reason.
     Closed(UnavailableReason),
     /// The attempt requests more CPU than the agent has in total.
@@ -93,6 +95,9 @@ pub(super) fn check_static_constraints(
     }
     if requirements.saves_layers && agent.cannot_save_layers {
         return Err(PlacementObstacle::Layers);
+    }
+    if requirements.limits_hosts && agent.cannot_limit_hosts {
+        return Err(PlacementObstacle::HostList);
     }
     if agent.on_request && !requests_host(requirements) {
         return Err(PlacementObstacle::Unasked);

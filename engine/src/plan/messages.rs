@@ -205,6 +205,12 @@ fn refusal_message(
         }
         PlacementObstacle::Volume => format!("{} not have the run's volume", choose("does", "do")),
         PlacementObstacle::Restore => "cannot restore workspaces".to_owned(),
+        PlacementObstacle::HostList => {
+            format!(
+                "{} a newer release, and local Docker or the backend containers, for a list of hosts",
+                choose("needs", "need")
+            )
+        }
         PlacementObstacle::Layers => {
             format!(
                 "{} a newer release or a local Docker daemon for separate workspaces",

@@ -94,6 +94,8 @@ pub struct Agent {
     /// Whether the agent is unable to save only the changes of a claim, because of its release or its
     /// backend.
     pub cannot_save_layers: bool,
+    /// Whether the agent is unable to enforce a list of hosts, because of its release or its backend.
+    pub cannot_limit_hosts: bool,
     /// Whether the agent only gets attempts that explicitly request it. The scheduler sets this for
     /// agents that run steps without containers, if the cluster also has container agents.
     pub on_request: bool,

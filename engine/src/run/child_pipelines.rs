@@ -202,7 +202,7 @@ impl Run {
         let Some(pipeline) = &self.pipeline else { return Ok(()) };
         self.check_depth()?;
         let task = &pipeline.tasks[index].task;
-        let mut object = build_pipeline_run(&ChildInput {
+        let input = ChildInput {
             run: &pipeline.object,
             workspaces,
             task,
@@ -212,7 +212,11 @@ impl Run {
             is_finally: index >= pipeline.dag_len,
             flags: &self.materials.flags,
             budget: &self.materials.budget,
-        })?;
+        };
+        let mut object = build_pipeline_run(&input)?;
+        if self.header.has_rules_of_generation_17() {
+            input.narrow_hosts(&mut object.metadata)?;
+        }
         let budget = &self.materials.budget;
         budget.charge(&display_name(task, &object.spec.params, budget))?;
         if self.header.has_generation_15_limits()
@@ -273,6 +277,7 @@ impl Run {
             &library.pipelines,
             &materials.resolved,
             &materials.budget,
+            self.header.has_rules_of_generation_17(),
         )?;
         self.correct_main_branch_label(&mut state.object.metadata);
         if referenced.is_some() {

@@ -8,6 +8,7 @@ mod child_pipelines;
 mod claims;
 mod delegation;
 mod expansion;
+mod host_limits;
 mod missing_objects;
 mod objects;
 mod pods;
@@ -28,6 +29,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use serde::{Deserialize, Serialize};
 use tenon_tekton::budget::{Budget, Exceeded};
 use tenon_tekton::flags::FeatureFlags;
+use tenon_tekton::hosts::HostLimits;
 use tenon_tekton::k8s::{ObjectMeta, ServiceAccount};
 use tenon_tekton::rejection::Rejection;
 use tenon_tekton::trusted::VerificationResults;
@@ -81,6 +83,9 @@ pub(crate) struct RunInputs {
     /// See [`crate::Submission::origin`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) origin: Option<Box<crate::VerifiedOrigin>>,
+    /// See [`crate::Submission::host_limits`].
+    #[serde(default, skip_serializing_if = "HostLimits::is_default")]
+    pub(crate) host_limits: HostLimits,
     /// Limits the growth of the run, including its child PipelineRuns. Only commands may charge it,
     /// because it is part of the replicated state.
     #[serde(default)]

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tenon_tekton::budget::Budget;
+use tenon_tekton::hosts::narrow_hosts;
 use tenon_tekton::pipelinerun::{
     PreparedPipelineRun, ResolvedTask, check_applied, check_tasks, is_custom_task, prepare,
 };
@@ -59,11 +60,14 @@ pub(super) fn resolve_task(
 /// Resolves the Pipeline that a PipelineRun executes, and returns its name and spec. Also copies
 /// the Pipeline's labels and annotations to the PipelineRun. For an embedded Pipeline, returns the
 /// run's name and `None`.
+///
+/// With `narrows_hosts`, the Pipeline's list of hosts also applies if the run has its own.
 pub(crate) fn resolve_pipeline<'a>(
     object: &mut PipelineRun,
     pipelines: &'a Pipelines,
     resolved: &BTreeMap<String, ResolvedReference>,
     budget: &Budget,
+    narrows_hosts: bool,
 ) -> Result<(String, Option<&'a PipelineSpec>), Rejection> {
     let name = object.metadata.name.clone();
     let namespace = object.metadata.namespace.clone();
@@ -103,6 +107,9 @@ pub(crate) fn resolve_pipeline<'a>(
             let annotations = &mut metadata.annotations;
             annotations.entry(key.clone()).or_insert_with(|| value.clone());
         }
+    }
+    if narrows_hosts {
+        narrow_hosts(&mut metadata.annotations, &pipeline.metadata.annotations, budget)?;
     }
     let label = "tekton.dev/pipeline".to_owned();
     let found = pipeline.metadata.name.clone();

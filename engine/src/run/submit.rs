@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use tenon_tekton::budget::Budget;
 use tenon_tekton::graph::Graph;
+use tenon_tekton::hosts::narrow_hosts;
 use tenon_tekton::k8s::ObjectMeta;
 use tenon_tekton::matrix;
 use tenon_tekton::pipelinerun::ResolvedTask;
@@ -112,6 +113,7 @@ impl Run {
             origin,
             materials_size,
             context: _,
+            host_limits,
         } = submission;
         let budget = Budget::with_ceiling(ceiling);
         let mut charged = budget.charge_size(ceiling.and(materials_size).unwrap_or(0));
@@ -140,6 +142,7 @@ impl Run {
             library: None,
             verdicts: BTreeMap::new(),
             origin,
+            host_limits,
             budget,
         };
         let mut run = match run {
@@ -275,13 +278,19 @@ fn submit_task_run(
     let refusal =
         managed_by_others("TaskRun", &object.metadata.name, object.spec.managed_by.as_deref())
             .or(refusal);
-    let refusal = match spec_status.as_str() {
+    let mut refusal = match spec_status.as_str() {
         "TaskRunPending" => {
             Some(pending_rejection("TaskRun", &object.metadata.name, "TaskRunPending"))
         }
         "TaskRunCancelled" => None,
         _ => refusal,
     };
+    if run.header.has_rules_of_generation_17() {
+        let budget = &run.materials.budget;
+        let narrowed =
+            narrow_hosts(&mut object.metadata.annotations, &resolved.annotations, budget);
+        refusal = refusal.or(narrowed.err().map(Rejection::from));
+    }
     let mut state = TaskRunState::new(id, object, task, Arc::new(resolved), minutes);
     state.object.spec.status = String::new();
     if run.header.has_warm_caches() {
@@ -362,7 +371,9 @@ fn submit_pipeline_run(
     state.cancel = mode;
     let mut description = None;
     let RunInputs { resolved, budget, .. } = &run.materials;
-    let outcome = match resolve_pipeline(&mut state.object, pipelines, resolved, budget) {
+    let narrows_hosts = run.header.has_rules_of_generation_17();
+    let found = resolve_pipeline(&mut state.object, pipelines, resolved, budget, narrows_hosts);
+    let outcome = match found {
         Ok((name, referenced)) => {
             run.correct_main_branch_label(&mut state.object.metadata);
             let runs = mode != Some(CancelMode::Cancelled) && !waits;

@@ -145,6 +145,7 @@ impl Run {
             library: None,
             verdicts: BTreeMap::new(),
             origin: submission.origin.clone(),
+            host_limits: submission.host_limits.clone(),
             budget,
         };
         let object = &submission.run;

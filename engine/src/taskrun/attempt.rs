@@ -10,6 +10,7 @@ use super::TaskRunOutcome;
 use super::details::PlacementDetails;
 use crate::claims::AttemptClaims;
 use crate::directory_cache::DirectoryCacheUse;
+use crate::host_use::HostUse;
 use crate::preparation::Preparation;
 use crate::report::{StepEnd, WorkspaceUse};
 use crate::test_summary::TestSummary;
@@ -119,6 +120,9 @@ pub(crate) struct Attempt {
     /// attempt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) tests: Option<Box<TestSummary>>,
+    /// The hosts that the attempt has tried to reach on the current agent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) hosts: Option<Box<HostUse>>,
     /// The message about the first artifact that could not be saved on the current agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) unsaved_artifact: Option<String>,
@@ -172,6 +176,7 @@ impl Attempt {
             directory_caches: Vec::new(),
             prepared: None,
             tests: None,
+            hosts: None,
             unsaved_artifact: None,
             warnings: 0,
             not_before: None,

@@ -227,6 +227,7 @@ impl TaskRunState {
             return self.missing_results_verdict().unwrap_or(verdict);
         }
         if ctx.header.has_rules_of_generation_17()
+            && self.attempt.hosts.as_ref().is_none_or(|hosts| hosts.refused.is_empty())
             && verdict::has_unreachable_server(self, &verdict)
         {
             let message = format!(
@@ -290,6 +291,7 @@ impl TaskRunState {
         event.message = crate::event_buffer::non_empty(message);
         event.workspaces = std::mem::take(&mut self.attempt.workspaces);
         event.directory_caches = std::mem::take(&mut self.attempt.directory_caches);
+        event.hosts = self.attempt.hosts.take();
         ctx.log.push(ctx.header, event);
         self.attempt.phase = AttemptPhase::Waiting;
         if ctx.header.is_described() {
@@ -328,6 +330,7 @@ impl TaskRunState {
         verdict: TaskRunOutcome,
     ) -> AttemptChange {
         let verdict = self.require_saved_files(ctx, verdict);
+        let verdict = self.name_refused_hosts(verdict);
         let charged = ctx.materials.charge_message(ctx.header, &verdict.message);
         let verdict = charged.map_or_else(TaskRunOutcome::limit_exceeded, |()| verdict);
         // An attempt that was never on an agent has no `task-start` event yet. It is created now.
@@ -361,6 +364,7 @@ impl TaskRunState {
         event.usage = self.attempt.usage().known();
         event.prepared = self.attempt.prepared.take();
         event.tests = self.attempt.tests.take();
+        event.hosts = self.attempt.hosts.take();
         if !retry {
             let begun = self.begun.unwrap_or(began).0.min(began.0);
             event.task_duration_ms = Some(time.0 - begun);
@@ -392,6 +396,17 @@ impl TaskRunState {
         }
         self.retry(ctx.header.run);
         AttemptChange::Retry
+    }
+
+    /// Begins the message of a failed attempt with its refused hosts, which are the likely cause.
+    fn name_refused_hosts(&self, mut verdict: TaskRunOutcome) -> TaskRunOutcome {
+        let has_failed =
+            !matches!(verdict.kind.event_status(), Status::Succeeded | Status::Cancelled);
+        let hosts = self.attempt.hosts.as_ref().filter(|_| has_failed);
+        if let Some(refusals) = hosts.and_then(|hosts| hosts.describe_refusals()) {
+            verdict.message = format!("{refusals}; {}", verdict.message);
+        }
+        verdict
     }
 
     /// Returns whether the TaskRun can be retried. Like in Tekton, this includes validation errors,
@@ -437,6 +452,7 @@ fn requirements_of(plan: &Plan, priority: u8) -> Requirements {
         near: None,
         affinity_to_files: FileAffinity::default(),
         saves_layers: false,
+        limits_hosts: false,
         store_use: crate::work::StoreUse::None,
         lost_on: BTreeSet::new(),
         affinity: required_terms(&template.affinity),

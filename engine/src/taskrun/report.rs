@@ -111,6 +111,10 @@ impl TaskRunState {
                 self.record_warning(ctx, time, message);
                 AttemptChange::None
             }
+            Report::Hosts { hosts, .. } => {
+                self.attempt.hosts = Some(hosts);
+                AttemptChange::None
+            }
             Report::Tested { mut tests, .. } => {
                 // Older coordinators do not know these fields.
                 if !ctx.header.has_rules_of_generation_16() {

@@ -35,6 +35,12 @@ pub fn write_event_line(event: &Event, tasks: &Tasks, style: Style, out: &mut St
     for line in cache_lines::detail_lines(event) {
         out.push_str(&format!("{start}{}\n", style.paint(Paint::DIM, &line)));
     }
+    // The message of a failed attempt already names the refused hosts.
+    let hosts = event.hosts.as_ref().filter(|_| event.status == Some(Status::Succeeded));
+    if let Some(refusals) = hosts.and_then(|hosts| hosts.describe_refusals()) {
+        let warning = format!("warning: {}", remove_control_characters(&refusals, false));
+        out.push_str(&format!("{start}{}\n", style.paint(Paint::WARN, &warning)));
+    }
     out.push_str(&start);
     out.push_str(&text);
     out.push('\n');

@@ -12,6 +12,7 @@ mod partial_lines;
 mod progress;
 mod pull_lines;
 mod recent_output;
+mod recorded_hosts;
 mod style;
 mod summary;
 mod tasks;
@@ -33,6 +34,7 @@ pub use text::{duration, first_line, pad, remove_control_characters, truncate, w
 use partial_lines::{IncompleteLine, PartialLines};
 use progress::ProgressDisplay;
 use pull_lines::PullLines;
+use recorded_hosts::RecordedHosts;
 use tasks::Tasks;
 
 /// Width in columns for terminals whose width is unknown.
@@ -84,6 +86,7 @@ pub struct Pretty {
     tasks: Tasks,
     block: ProgressDisplay,
     pulls: PullLines,
+    recorded_hosts: RecordedHosts,
     name: String,
     note: String,
     started: Option<Time>,
@@ -101,6 +104,7 @@ impl Pretty {
             tasks: Tasks::default(),
             block: ProgressDisplay::default(),
             pulls: PullLines::default(),
+            recorded_hosts: RecordedHosts::default(),
             name: String::new(),
             note: String::new(),
             started: None,
@@ -126,6 +130,7 @@ impl Pretty {
             self.print_incomplete(&line);
         }
         self.tasks.observe(event);
+        self.recorded_hosts.observe(event);
         if self.started.is_none() {
             self.started = Some(event.time);
         }
@@ -178,6 +183,7 @@ impl Pretty {
                 if self.options.uses_stored_secrets {
                     summary::write_secret_hints(&self.tasks, &end, style, &mut self.pending);
                 }
+                self.pending.push_str(&self.recorded_hosts.describe(&end));
             }
         }
         Ok(())

@@ -127,7 +127,14 @@ fn write_failure(row: &TaskRow, style: Style, out: &mut TerminalText) {
         return;
     }
     match &row.failure {
-        Some(failure) => write_excerpt(row, failure, style, out),
+        Some(failure) => {
+            if let Some(refusals) = &row.refused_hosts {
+                let line =
+                    format!("{} : {}", row.label, remove_control_characters(refusals, false));
+                out.push_str(&format!("\n{}", style.paint(Paint::BAD, &line)));
+            }
+            write_excerpt(row, failure, style, out);
+        }
         None => write_message(row, style, out),
     }
     // A failed sidecar is usually the reason why a step has failed, so it is printed last, where

@@ -45,6 +45,8 @@ pub struct TaskRow {
     pub message: Option<String>,
     /// The image pulls that contributed to a timeout of the task, with their durations.
     pub slow_pulls: Option<String>,
+    /// The description of the hosts that the last attempt was not allowed to reach.
+    pub refused_hosts: Option<String>,
     /// The agent's latest warning, until a step starts. It can explain why no step has started.
     pub start_warning: Option<String>,
     /// The description of a cache hit, such as `from the cache, saved 3.0s`.
@@ -219,6 +221,8 @@ impl Tasks {
                 row.reason = stated_skip_reason(event).or_else(|| event.reason.clone());
                 row.message.clone_from(&event.message);
                 row.slow_pulls = slow_pulls(event);
+                row.refused_hosts =
+                    event.hosts.as_ref().and_then(|hosts| hosts.describe_refusals());
                 row.cache_hit = super::cache_lines::describe_hit(event);
                 row.step = None;
                 row.progress = None;
@@ -273,6 +277,7 @@ impl Tasks {
                     reason: None,
                     message: None,
                     slow_pulls: None,
+                    refused_hosts: None,
                     start_warning: None,
                     cache_hit: None,
                     step: None,

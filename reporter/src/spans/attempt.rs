@@ -5,7 +5,8 @@ use tenon_engine::report::{Transfer, WorkspaceUse};
 use tenon_engine::{AttemptId, Event, Kind, Time};
 
 use super::attributes::{
-    RunContext, add_attempt, add_outcome, add_task, add_test_counts, has_failed, result_name,
+    RunContext, add_attempt, add_hosts, add_outcome, add_task, add_test_counts, has_failed,
+    result_name,
 };
 use super::gaps::find_gaps;
 use super::span::{Interval, Span};
@@ -45,6 +46,7 @@ impl AttemptTrace {
         add_attempt(&mut attempt, event);
         add_outcome(&mut attempt, event);
         add_test_counts(&mut attempt, event);
+        add_hosts(&mut attempt, event);
         context.add_details(&mut attempt);
 
         let mut spans = match event.placement {

@@ -201,6 +201,15 @@ pub(super) fn add_test_counts(span: &mut Span, event: &Event) {
     span.add_number("tenon.tests.skipped", Some(tests.skipped));
 }
 
+/// Adds the hosts that an attempt has tried to reach, each list separated by commas.
+pub(super) fn add_hosts(span: &mut Span, event: &Event) {
+    let Some(hosts) = &event.hosts else { return };
+    let refused: Vec<&str> = hosts.refused.iter().map(|refused| refused.host.as_str()).collect();
+    for (name, list) in [("contacted", hosts.contacted.join(",")), ("refused", refused.join(","))] {
+        span.add_text(&format!("tenon.hosts.{name}"), Some(list).filter(|list| !list.is_empty()));
+    }
+}
+
 /// Returns the name of a status in OpenTelemetry's semantic conventions.
 pub(super) fn result_name(status: Status) -> &'static str {
     match status {

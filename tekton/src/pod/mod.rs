@@ -27,8 +27,10 @@ mod merge;
 mod native;
 mod plan;
 mod quantity;
+mod referenced_names;
 mod requests;
 mod stepaction;
+mod trusted_code;
 mod usage;
 mod workspaces;
 
@@ -53,6 +55,7 @@ pub use native::{
 pub use plan::{Plan, PlanError, PlanInput, claims, plan};
 pub(crate) use quantity::canonical_quantity;
 pub use quantity::nanos;
+pub use referenced_names::ReferencedNames;
 pub use requests::Requests;
 pub use stepaction::embed_step_actions;
 pub use workspaces::claim_templates;

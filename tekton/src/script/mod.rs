@@ -4,7 +4,7 @@
 //! condition such as `if [[ … ]]` prints an error and counts as false, but the step still succeeds.
 
 mod bash;
-mod position;
+pub(crate) mod position;
 
 use bash::Bashism;
 

@@ -5,6 +5,8 @@
 use std::collections::BTreeMap;
 
 use super::ChildInput;
+use crate::budget::Exceeded;
+use crate::hosts::narrow_hosts;
 use crate::k8s::{ObjectMeta, OwnerReference};
 use crate::v1::PipelineTaskRunSpec;
 
@@ -96,6 +98,22 @@ pub(super) fn task_run_metadata(
     metadata.labels = labels;
     metadata.annotations = annotations;
     metadata
+}
+
+impl ChildInput<'_> {
+    /// Limits the list of hosts of a new run to the lists of its PipelineRun, its Task and its
+    /// `taskRunSpecs`.
+    pub fn narrow_hosts(&self, metadata: &mut ObjectMeta) -> Result<(), Exceeded> {
+        let settings = self.run.spec.task_run_specs.iter();
+        let settings = settings.filter(|settings| settings.pipeline_task_name == self.task.name);
+        let of_settings = settings.filter_map(|settings| settings.metadata.as_ref());
+        of_settings
+            .map(|metadata| &metadata.annotations)
+            .chain([&self.run.metadata.annotations])
+            .chain(self.task.task_spec.as_ref().map(|embedded| &embedded.metadata.annotations))
+            .chain(self.resolved.map(|resolved| &resolved.annotations))
+            .try_for_each(|other| narrow_hosts(&mut metadata.annotations, other, self.budget))
+    }
 }
 
 /// Returns the name, labels and other metadata for a new CustomRun or PipelineRun that belongs to a

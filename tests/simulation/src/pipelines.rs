@@ -95,6 +95,7 @@ fn submission(run: RunObject) -> Submission {
         parallel: None,
         rerun: None,
         can_be_released: false,
+        host_limits: Default::default(),
         resolved: Default::default(),
         to_resolve: false,
         materials_size: None,

@@ -65,6 +65,7 @@ impl Kind {
     pub fn default_tests(self) -> Vec<String> {
         // The tests of claims let several users share the engine, and expect files of root.
         let parity = if self.is_rootless { "parity::steps_" } else { "parity::" };
-        vec!["conformance::on_docker".to_owned(), parity.to_owned()]
+        let network = ["task_isolation::", "host_lists::on_docker"];
+        ["conformance::on_docker", parity].into_iter().chain(network).map(str::to_owned).collect()
     }
 }

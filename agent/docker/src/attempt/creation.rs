@@ -134,12 +134,14 @@ impl DockerContainers<'_> {
         let labels = self.labels(PIN_CONTAINER);
         self.pinned.pin_directories(&self.backend.docker, labels, daemon_path).await?;
         let uses_host_users = self.backend.must_use_host_users(plan);
+        let own_network = self.connect_network(plan).await;
         if let Some(pause) = &self.pause {
             // The image of a task could block the start of this container.
             let image = remote::image::ensure(&self.backend.docker).await;
             let image = image
                 .map_err(|error| Failure::Infra { reason: error.code, message: error.message })?;
-            let mut body = create::pause_container(plan, &image, self.labels(PAUSE_CONTAINER));
+            let mut body =
+                create::pause_container(plan, &image, &own_network, self.labels(PAUSE_CONTAINER));
             self.memory_volumes.names().for_each(|name| create::hold_volume(&mut body, name));
             create::share_ipc(&mut body, None);
             create::limit_processes(&mut body, self.attempt.options.policy.pids_limit);
@@ -158,10 +160,9 @@ impl DockerContainers<'_> {
         let mut bodies = Vec::new();
         for (index, (one, image)) in plan.containers().zip(images).enumerate() {
             let other_owner = owner.as_ref().filter(|_| self.holder != Some(index));
-            let network = match self.joined_network.as_ref().or(other_owner) {
-                _ if plan.host_network => Network::Host,
+            let network = match other_owner.filter(|_| !plan.host_network) {
                 Some(owner) => Network::Join(owner.clone()),
-                None => Network::Own,
+                None => own_network.clone(),
             };
             let mounts = one.binds.iter().map(|bind| self.mount_of(helper, bind)).collect();
             let labels = self.labels(&one.container);
@@ -229,7 +230,7 @@ impl DockerContainers<'_> {
         }
     }
 
-    fn labels(&self, container: &str) -> HashMap<String, String> {
+    pub(super) fn labels(&self, container: &str) -> HashMap<String, String> {
         let Attempt { options, id, key, .. } = &self.attempt;
         let mut labels = labels::labels(&options.owner, id, key, container);
         if self.keeps_containers() {

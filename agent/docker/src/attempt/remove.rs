@@ -49,6 +49,7 @@ impl DockerContainers<'_> {
             }
             self.memory_volumes.remove(&backend.docker).await;
             self.pinned.remove_volumes(&backend.docker).await;
+            self.remove_network().await;
             all
         };
         let ids: Vec<&str> = self.may_live().collect();

@@ -35,7 +35,7 @@ pub fn run() -> Result<u8, String> {
     if sandbox.user_namespace {
         namespaces::enter_user(0, 0)?;
     }
-    let has_network = !sandbox.network_command.is_empty();
+    let has_network = sandbox.has_own_network;
     let owned = match sandbox.task_users {
         TaskUsers::OfAgent => None,
         users => Some(task_users::create(users, has_network && sandbox.task_owns_network)?),

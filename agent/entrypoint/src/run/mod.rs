@@ -13,6 +13,7 @@ mod gate;
 mod json;
 mod native_output;
 mod outcome;
+mod proxy_relay;
 mod record;
 mod results;
 mod shell;

@@ -18,6 +18,7 @@ use std::time::Duration;
 use tenon_entrypoint::{Spec, TerminalInput, TerminalSize, TypedReader};
 
 use super::command::{self, Command};
+use super::proxy_relay::ProxyRelay;
 use super::substitute::StepResults;
 use super::{credentials, read};
 use crate::sys::{self, Exit, PollEntry, Signals};
@@ -65,7 +66,9 @@ fn run(
     size: Option<TerminalSize>,
     signals: &Signals,
 ) -> Result<u8, String> {
-    let command = prepare(&mut spec)?;
+    let mut command = prepare(&mut spec)?;
+    let proxy = spec.proxy.as_ref();
+    let _proxy_relay = proxy.map(|proxy| ProxyRelay::start(proxy, &mut command.env)).transpose()?;
     let (mut channel, pid) = match size {
         Some(size) => CommandChannel::on_a_terminal(&command, size)?,
         None => CommandChannel::on_pipes(&command)?,

@@ -17,6 +17,7 @@ use tenon_entrypoint::frame::Stream;
 use super::Context;
 use super::command::Command;
 use super::gate::directory_of;
+use super::proxy_relay::ProxyRelay;
 use super::record::{RETRY_INTERVAL, Record};
 use super::span_relay::SpanRelay;
 use crate::sys::{self, DirectoryWatch, Exit, PollEntry};
@@ -137,9 +138,12 @@ pub fn run(
         output.copy = copy;
         sys::set_blocking(&output.writing_end);
     }
+    let mut command = Command { argv: command.argv.clone(), env: command.env.clone() };
+    let proxy = spec.proxy.as_ref();
+    let _proxy_relay = proxy.map(|proxy| ProxyRelay::start(proxy, &mut command.env)).transpose()?;
     let endpoint = spec.span_endpoint.as_ref();
-    let (relay, with_relay) = endpoint.and_then(|it| SpanRelay::listen(it, command)).unzip();
-    let group = with_relay.as_ref().unwrap_or(command).start(stdout_end, stderr_end)?;
+    let (relay, with_relay) = endpoint.and_then(|it| SpanRelay::listen(it, &command)).unzip();
+    let group = with_relay.as_ref().unwrap_or(&command).start(stdout_end, stderr_end)?;
     if let Some(relay) = relay {
         relay.start();
     }

@@ -23,6 +23,8 @@ const TASK_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 0, 2, 100);
 const GATEWAY_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 0, 2, 2);
 /// The address at which pasta forwards DNS queries to the resolver of the machine.
 const DNS_ADDRESS: &str = "10.0.2.3";
+/// The addresses that `veth.sh` assigns to tasks.
+pub const VETH_ADDRESSES: &str = "10.213.0.0/16";
 /// The name of the interface through which a task reaches other networks.
 const INTERFACE: &str = "eth0";
 /// The device through which pasta exchanges packets with the network of a task.
@@ -168,13 +170,24 @@ pub struct NameSettings {
     /// Whether the machine's owner allows ports of its loopback interface.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     has_host_ports: bool,
+    /// Whether the network has nothing but a loopback interface, and therefore no DNS.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_disconnected: bool,
 }
 
 impl NameSettings {
     /// Copies the settings from the plan of a Pod.
     pub fn from_plan(plan: &PodPlan, has_host_ports: bool) -> NameSettings {
         let (hostname, host_aliases) = (plan.hostname.clone(), plan.host_aliases.clone());
-        NameSettings { hostname, host_aliases, dns: plan.dns.clone(), has_host_ports }
+        let is_disconnected = plan.limited_network.is_some();
+        let has_host_ports = has_host_ports && !is_disconnected;
+        NameSettings {
+            hostname,
+            host_aliases,
+            dns: plan.dns.clone(),
+            has_host_ports,
+            is_disconnected,
+        }
     }
 
     /// Writes the files [`FILE_NAMES`] to a directory. Existing files are kept, because running
@@ -210,7 +223,7 @@ impl NameSettings {
         }
         // Servers in a task announce the address of their host name to clients. The task's address
         // is only known in advance with pasta, so other networks use a loopback address.
-        let uses_pasta = of_machine.is_none() && !uses_veth;
+        let uses_pasta = of_machine.is_none() && !uses_veth && !self.is_disconnected;
         let own = if uses_pasta { TASK_ADDRESS } else { Ipv4Addr::new(127, 0, 1, 1) };
         hosts + &format!("{own}\t{}\n", self.hostname) + of_machine.unwrap_or_default()
     }
@@ -218,6 +231,9 @@ impl NameSettings {
     /// Returns the content of `/etc/resolv.conf`. Each setting of the Pod replaces the same setting
     /// in the machine's file.
     fn resolv_conf(&self, of_machine: &str, has_own_network: bool, uses_veth: bool) -> String {
+        if self.is_disconnected {
+            return String::new();
+        }
         let values = |keyword: &str, of_pod: &[String]| -> Vec<String> {
             if !of_pod.is_empty() {
                 return of_pod.to_vec();

@@ -11,6 +11,7 @@ use tenon_images::Ownership;
 use tenon_task::directories::make_dir;
 use tenon_task::failure::Failure;
 use tenon_task::pod::{PodDir, PodPlan};
+use tenon_task::policy::AddressRange;
 use tenon_task::run_connections::note_shared_network;
 use tenon_task::running_attempt::Attempt;
 use tenon_tekton::pod::HostPermission;
@@ -20,7 +21,7 @@ use tokio::process::Command;
 use tokio::sync::Mutex;
 
 use super::Runtime;
-use super::network::{self, NameSettings};
+use super::network::{self, Connector, NameSettings};
 use crate::codes;
 use crate::launch_request::path_to_text;
 use crate::launcher::{Launcher, LauncherResult, RecoveredLauncher};
@@ -42,6 +43,9 @@ pub fn shared_memory_dir(dir: &PodDir) -> PathBuf {
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct SandboxPlan {
     uses_host_network: bool,
+    /// Whether the network has nothing but a loopback interface.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_disconnected: bool,
     names: NameSettings,
     /// The directories that are replaced by a tmpfs of limited size, each with its mount options.
     memory_volumes: Vec<(String, String)>,
@@ -86,6 +90,7 @@ impl SandboxPlan {
         let has_own_users = plan.containers().any(|container| container.rights.has_own_users);
         Ok(SandboxPlan {
             uses_host_network: plan.host_network,
+            is_disconnected: plan.limited_network.is_some(),
             names: NameSettings::from_plan(plan, !policy.host_ports.is_empty()),
             memory_volumes,
             has_own_users,
@@ -150,7 +155,7 @@ impl Sandbox {
 
 impl Runtime {
     /// Starts the sandbox of an attempt, and waits until containers can join it. If the attempt
-    /// cannot have its own network, it uses the network of the machine.
+    /// has no list of hosts and cannot have its own network, it uses the network of the machine.
     pub(crate) async fn start_sandbox(
         &self,
         attempt: &Attempt<'_>,
@@ -167,8 +172,10 @@ impl Runtime {
         };
         let mut limitation = None;
         match &self.connector {
+            _ if plan.is_disconnected => request.has_own_network = true,
             _ if plan.uses_host_network => {}
             Ok(connector) => {
+                request.has_own_network = true;
                 request.network_command = connector.command();
                 request.tap = connector.tap();
                 request.host_ports.clone_from(&attempt.options.policy.host_ports);
@@ -180,10 +187,13 @@ impl Runtime {
                 }
                 (request.network_command, request.tap) = (Vec::new(), None);
                 request.host_ports.clear();
+                request.has_own_network = false;
             }
             Err(missing) => limitation = Some(missing.clone()),
         }
-        note_shared_network(&attempt.options.data_dir, &attempt.id.run_id)?;
+        if !request.has_own_network {
+            note_shared_network(&attempt.options.data_dir, &attempt.id.run_id)?;
+        }
         let sandbox = self.try_sandbox(attempt, &request).await?.map_err(|why| Failure::Infra {
             reason: codes::INFRA_HOST_LAUNCH,
             message: format!("cannot start the containers of the task: {why}"),
@@ -210,6 +220,12 @@ impl Runtime {
             let warning = format!("warning: the task could not reach other machines: {why}");
             attempt.sink.note(&warning).await;
         }
+    }
+
+    /// Returns the addresses at which this machine can reach tasks, if it can.
+    pub(crate) fn task_addresses(&self) -> Option<AddressRange> {
+        let uses_veth = matches!(self.connector, Ok(Connector::Veth));
+        network::VETH_ADDRESSES.parse().ok().filter(|_| uses_veth)
     }
 
     fn pasta_works_file(&self) -> PathBuf {

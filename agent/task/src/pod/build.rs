@@ -7,7 +7,7 @@ use std::{fmt, io};
 
 use tenon_proto::agent::v1::{AttemptId, TaskInvocation};
 use tenon_tekton::budget::Budget;
-use tenon_tekton::pod::Pod;
+use tenon_tekton::pod::{HostPermission, Pod};
 
 use super::container::{PlanContext, sidecar_plan, step_plan};
 use super::container_names::check_container_names;
@@ -43,6 +43,8 @@ pub struct MachineContext {
     pub keeps_files: bool,
     /// Which containers can run in a user namespace whose IDs have no rights on the machine.
     pub user_isolation: UserIsolation,
+    /// Whether the backend can enforce a list of hosts.
+    pub can_limit_hosts: bool,
     /// The directories of the volumes that the agent has already filled, by volume name.
     pub prepared_volumes: BTreeMap<String, PathBuf>,
 }
@@ -174,6 +176,9 @@ pub fn build(
             .collect(),
         dns: pod.dns.clone(),
         host_network: pod.host_network,
+        controls_engine: pod.required_permissions().iter().any(|permission| {
+            matches!(permission, HostPermission::Privileged | HostPermission::ContainerSocket)
+        }),
         test_reports: pod.annotations.get(TEST_REPORTS_ANNOTATION).cloned().unwrap_or_default(),
         fs_group,
         token_files,
@@ -197,6 +202,7 @@ pub fn build(
     super::job::apply(pod, dir, &mut plan)?;
     context.budget.check().map_err(PodRefusal::from)?;
     machine.policy.isolate(pod, &mut plan, machine.user_isolation)?;
+    crate::host_proxy::plan::apply(task, pod, machine.can_limit_hosts, &mut plan)?;
     super::limits::apply(&mut plan, dir, machine, pod, &volumes);
     plan.secrets = secret_values
         .into_iter()

@@ -44,6 +44,7 @@ pub fn dry_run(
         claims: Claims::new(&scratch.join("runs"), &task),
         policy: Policy { grants, ..Policy::default() },
         user_isolation: UserIsolation::PerTask,
+        can_limit_hosts: true,
         ..MachineContext::default()
     };
     build(&PodDir::create_in(scratch)?, &machine, &task, &pod)

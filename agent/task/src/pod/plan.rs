@@ -16,6 +16,7 @@ use tenon_tekton::k8s::{Lifecycle, Probe};
 use tenon_tekton::pod::{Dns, NATIVE_IMAGE};
 
 use super::{GroupedVolumes, SizeLimit, TokenFile};
+use crate::host_proxy::plan::LimitedNetwork;
 use crate::policy::Rights;
 
 /// The name of the file in [`ContainerPlan::spec_dir`] that tells the entrypoint what to run.
@@ -43,6 +44,13 @@ pub struct PodPlan {
     pub dns: Dns,
     /// Whether the containers use the network of the machine instead of their own.
     pub host_network: bool,
+    /// Set if the network of the containers must have nothing but a loopback interface.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limited_network: Option<LimitedNetwork>,
+    /// Whether a container is privileged or has the socket of the container engine. Not persisted
+    /// across agent restarts, because it is only needed to create the containers.
+    #[serde(skip)]
+    pub controls_engine: bool,
     /// The volumes whose files must be owned by the Pod's `fsGroup`. Not persisted across agent
     /// restarts, because they are only needed before the containers start.
     #[serde(skip)]

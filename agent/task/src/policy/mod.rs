@@ -17,6 +17,7 @@ use tenon_tekton::pod::{HostPermission, Pod, image_is_allowed, path_demands};
 pub use capabilities::{Capabilities, is_capability};
 pub use isolation::UserIsolation;
 pub use rights::Rights;
+pub use tenon_proxy::{AddressRange, MACHINE_HOST as HOST_NAME};
 
 use crate::pod::PodRefusal;
 
@@ -24,8 +25,6 @@ use crate::pod::PodRefusal;
 pub const REJECTION_REASON: &str = "PodAdmissionFailed";
 /// The default limit for the number of processes and threads in a container.
 pub const DEFAULT_PIDS_LIMIT: u32 = 4096;
-/// The name under which steps reach the allowed ports of the machine's loopback interface.
-pub const HOST_NAME: &str = "host.tenon.internal";
 
 /// The permissions that the owner of this machine grants to Pods.
 #[derive(Clone, Debug)]
@@ -51,6 +50,8 @@ pub struct Policy {
     pub socket: Option<PathBuf>,
     /// The TCP ports of the machine's loopback interface that steps can reach at [`HOST_NAME`].
     pub host_ports: Vec<u16>,
+    /// The private addresses at which tasks with a list of hosts can reach the listed hosts.
+    pub private_addresses: Vec<AddressRange>,
     /// The directories that Pods may mount because the user has bound them to workspaces. Unlike
     /// other allowed paths, these are paths of the agent, which a Docker daemon may not share. They
     /// had no symbolic links when they were bound.
@@ -71,6 +72,7 @@ impl Default for Policy {
             total_memory: None,
             socket: None,
             host_ports: Vec::new(),
+            private_addresses: Vec::new(),
             workspace_directories: Vec::new(),
             project_directories: Vec::new(),
         }

@@ -106,13 +106,21 @@ impl AttemptMasker {
 
     /// Returns whether the steps have asked to mask more than the limits allow. Their output can then
     /// contain values that this masker does not know.
-    pub(super) fn has_overflowed(&self) -> bool {
+    pub(crate) fn has_overflowed(&self) -> bool {
         self.state().has_overflowed
     }
 
     /// Returns a masker for all values that are known at this moment.
     pub fn current(&self) -> Masker {
         self.state().all.clone()
+    }
+
+    /// Returns a masker for the known values in lower case.
+    pub(crate) fn for_lower_case(&self) -> Masker {
+        let state = self.state();
+        let values = state.initial.iter().chain(&state.late);
+        let values: Vec<Vec<u8>> = values.map(|value| value.to_ascii_lowercase()).collect();
+        Masker::for_logs(values.iter().map(Vec::as_slice))
     }
 
     /// Returns the late secret values.

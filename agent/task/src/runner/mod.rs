@@ -30,6 +30,7 @@ pub use crate::containers::{ContainerEvent, Containers, Signal};
 use crate::credentials::external_secrets;
 use crate::credentials::id_tokens::TokenWriter;
 use crate::failure::Failure;
+use crate::host_proxy::HostProxy;
 use crate::native::clone_access;
 use crate::owner::disown_directory;
 use crate::pod::{
@@ -145,10 +146,14 @@ async fn begin<C: Containers>(
         tracing::warn!(task_run = %attempt.id.task_run, "{warning}");
         attempt.sink.note(&format!("warning: {warning}")).await;
     }
+    let proxy = HostProxy::start(&*containers, plan).await?;
     let ran = tokio::select! {
         ran = create_and_run(containers, plan, masker.clone()) => ran,
         never = tokens.keep_renewing(&plan.token_files, false) => match never {},
     };
+    if let Some(proxy) = proxy {
+        proxy.report(containers.attempt(), plan, &masker).await;
+    }
     plan.secrets.extend(masker.late_values());
     ran
 }
@@ -212,6 +217,7 @@ async fn machine_context<C: Containers>(
         memory: MemoryBudget::new(&options.policy, containers.machine_memory()),
         keeps_files: options.keep || options.on_failure.is_some(),
         user_isolation: containers.user_isolation(),
+        can_limit_hosts: containers.can_limit_hosts(),
         prepared_volumes: BTreeMap::new(),
     }
 }
@@ -225,22 +231,35 @@ async fn resume<C: Containers>(
     let saved = saved.ok_or_else(Failure::lost_specification)?;
     *plan = saved.plan;
     let (masker, tokens) = create_masker_and_token_writer(containers.attempt(), plan);
-    if (0..plan.containers().count()).all(|index| mark::of(marks, index).end_reported) {
-        plan.secrets.extend(masker.late_values());
-        return Ok(());
+    let proxy = HostProxy::start(&*containers, plan).await?;
+    let mut ran = Ok(());
+    if !(0..plan.containers().count()).all(|index| mark::of(marks, index).end_reported) {
+        ran = find_and_run(containers, plan, saved.of_backend, marks, (&masker, &tokens)).await;
     }
+    if let Some(proxy) = proxy {
+        proxy.report(containers.attempt(), plan, &masker).await;
+    }
+    plan.secrets.extend(masker.late_values());
+    ran
+}
+
+async fn find_and_run<C: Containers>(
+    containers: &mut C,
+    plan: &mut PodPlan,
+    of_backend: C::Saved,
+    marks: &BTreeMap<u32, Mark>,
+    (masker, tokens): (&AttemptMasker, &TokenWriter),
+) -> Result<(), Failure> {
     let attempt = containers.attempt();
     let forwarder = attempt.sink.span_forwarder();
     let _span_servers = unless_failed(
-        forwarder.map(|spans| spans.reopen((&attempt.id, &attempt.dir), plan, &masker)),
+        forwarder.map(|spans| spans.reopen((&attempt.id, &attempt.dir), plan, masker)),
     );
-    let started = containers.find(&backend_plan(plan), saved.of_backend).await?;
-    let ran = tokio::select! {
+    let started = containers.find(&backend_plan(plan), of_backend).await?;
+    tokio::select! {
         ran = event_loop::run_containers(containers, plan, masker.clone(), marks, started) => ran,
         never = tokens.keep_renewing(&plan.token_files, true) => match never {},
-    };
-    plan.secrets.extend(masker.late_values());
-    ran
+    }
 }
 
 /// Removes the containers of an attempt, or tells the user which ones were kept for inspection.

@@ -1,6 +1,6 @@
 //! Combines the steps that share a container, so that backends only see containers.
 //!
-//! Each step keeps its own record, post file and span endpoint. The container takes the position
+//! Each step keeps its own record, post file and sockets. The container takes the position
 //! and the name of its last step, so the last container of a plan is still the last to exit.
 
 use std::borrow::Cow;
@@ -54,6 +54,9 @@ fn add_earlier_step(container: &mut ContainerPlan, step: &ContainerPlan, index: 
     spec.env.iter_mut().for_each(|(_, value)| relocate(value));
     if let Some(endpoint) = &mut spec.span_endpoint {
         relocate(&mut endpoint.socket);
+    }
+    if let Some(proxy) = &mut spec.proxy {
+        relocate(&mut proxy.socket);
     }
     container.spec.cwd.clone_from(&container.working_dir);
     container.spec.earlier_steps.push(spec);

@@ -20,6 +20,7 @@ use crate::clean_copy::CleanCopies;
 use crate::codes;
 use crate::error::BackendError;
 use crate::failure::Failure;
+use crate::host_proxy::HostProxy;
 use crate::owner::{Owner, own_directory};
 use crate::pod::breakpoints::HeldStep;
 use crate::pod::{
@@ -70,8 +71,10 @@ async fn converse<C: InteractiveContainers>(
     order: &ShellRequest,
     streams: Streams,
 ) -> Result<i32, Failure> {
-    let root = containers.save_file_system(key, plan.container_of(step), is_held).await;
+    let container = plan.container_of(step);
     let plan = plan_command(plan, step, order);
+    let _proxy = HostProxy::start(&*containers, &plan).await?;
+    let root = containers.save_file_system(key, container, is_held).await;
     let ran = within_size_limits(&plan.size_limits, streams, |streams| {
         containers.converse(&plan, root.as_deref(), order.terminal, streams)
     })

@@ -16,8 +16,6 @@ mod queue;
 mod rewrite;
 
 use std::collections::HashMap;
-use std::fs::{self, Permissions};
-use std::os::unix::fs::PermissionsExt as _;
 use std::sync::Arc;
 use std::{fmt, io};
 
@@ -26,16 +24,16 @@ pub use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequ
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use serde::{Deserialize, Serialize};
-use tenon_confined::{ConfinedDir, descriptor_path};
+use tenon_confined::ConfinedDir;
 use tenon_entrypoint::SpanEndpoint;
 use tenon_proto::agent::v1::{AttemptId, TaskInvocation};
 use tokio::net::UnixListener;
 use tokio::sync::{Mutex, Semaphore};
 use tokio::task::JoinSet;
 
-use crate::http_server;
-use crate::pod::{ContainerPlan, PodDir, PodPlan, SPEC_DIR};
+use crate::pod::{PodDir, PodPlan, SPEC_DIR};
 use crate::record::{AttemptMasker, MaskFile};
+use crate::{container_socket, http_server};
 use delivery::Outbox;
 pub use delivery::SpanDelivery;
 use endpoint::{Budget, Endpoint};
@@ -44,8 +42,6 @@ use rewrite::SpanOrigin;
 
 /// The name of the socket in the directory of a container's spec file.
 const SOCKET_FILE: &str = "otlp";
-/// The name of a new socket in the attempt's private directory, which no container mounts.
-const NEW_SOCKET_FILE: &str = "otlp-new";
 /// The private file with the [`Settings`] of an attempt, for a restarted agent.
 const SETTINGS_FILE: &str = "otlp-settings";
 const MAX_SETTINGS_BYTES: u64 = 1 << 20;
@@ -173,7 +169,8 @@ impl SpanForwarder {
             let Some(traceparent) = traceparent else { continue };
             let origin = SpanOrigin::new(traceparent, id, kind, &container.name);
             let Some(origin) = origin else { continue };
-            let listener = create_socket(dir, container)?;
+            let listener =
+                UnixListener::from_std(container_socket::create(dir, container, SOCKET_FILE)?)?;
             let endpoint = Arc::new(Endpoint {
                 forwarder: self.clone(),
                 token: settings.token.clone(),
@@ -198,22 +195,4 @@ const MAX_CONNECTIONS: usize = 4;
 async fn serve(listener: UnixListener, endpoint: Arc<Endpoint>) {
     let limit = http_server::ConnectionLimit::Wait(MAX_CONNECTIONS);
     http_server::serve(move |context| listener.poll_accept(context), endpoint, limit).await;
-}
-
-/// Creates the socket of a container, to which all users of the container can connect.
-///
-/// A running container could replace the socket with a link. The socket therefore gets its mode
-/// before it is moved to the container's directory.
-fn create_socket(dir: &PodDir, container: &ContainerPlan) -> io::Result<UnixListener> {
-    let private = ConfinedDir::open(dir.private())?;
-    private.remove_tree(NEW_SOCKET_FILE)?;
-    // The real path can be too long for a socket address.
-    let path = descriptor_path(&private).join(NEW_SOCKET_FILE);
-    let listener = UnixListener::bind(&path)?;
-    #[expect(clippy::disallowed_methods, reason = "no container mounts this file yet")]
-    let changed = fs::set_permissions(&path, Permissions::from_mode(0o666));
-    changed?;
-    let spec_dir = container.spec_dir.strip_prefix(dir.private()).map_err(io::Error::other)?;
-    private.rename(NEW_SOCKET_FILE, spec_dir.join(SOCKET_FILE))?;
-    Ok(listener)
 }

@@ -10,7 +10,7 @@ const GROUPS: [(&str, &str); 8] = [
     ("Inspect results", "artifacts tests trends events badges"),
     ("Manage stored data", "cache claims images secrets retention"),
     ("Automate runs", "repos orgs listeners schedules waiting sinks executors"),
-    ("Operate a cluster", "dev cluster coordinator agent agents pools quotas k3d"),
+    ("Operate a cluster", "dev cluster coordinator agent agents pools quotas hosts k3d"),
     ("Control access", "login logout people tokens certificates id-tokens service-accounts audit"),
     ("Get help", "help help-config man completions version"),
 ];

@@ -17,6 +17,7 @@ mod dev;
 mod executors;
 mod git_event;
 mod groups;
+mod hosts;
 mod housekeeping;
 mod id_tokens;
 mod images;
@@ -71,6 +72,7 @@ pub use dev::{DevArgs, DevCommand, DevDownArgs, DevStatusArgs, DevUpArgs};
 pub use executors::{ExecutorsArgs, ExecutorsCommand};
 pub use git_event::{EventArgs, EventChoice};
 pub use groups::group_commands;
+pub use hosts::{HostListSelector, HostsArgs, HostsCommand};
 pub use housekeeping::HousekeepingArgs;
 pub use id_tokens::{IdTokensArgs, IdTokensCommand};
 pub use images::{
@@ -212,6 +214,7 @@ pub enum Command {
     Executors(ExecutorsArgs),
     Claims(ClaimsArgs),
     Quotas(QuotasArgs),
+    Hosts(HostsArgs),
     Retention(RetentionArgs),
     Sinks(SinksArgs),
     Steps(StepsArgs),

@@ -3,7 +3,7 @@
 
 use clap::Args;
 use serde::{Deserialize, Serialize};
-use tenon_task::policy::DEFAULT_PIDS_LIMIT;
+use tenon_task::policy::{AddressRange, DEFAULT_PIDS_LIMIT};
 
 /// The heading of these options in help texts.
 const HEADING: &str = "Permissions of tasks";
@@ -42,6 +42,12 @@ pub struct PolicyArgs {
           help_heading = HEADING)]
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub allow_host_port: Vec<u16>,
+
+    /// Allow tasks with a list of hosts to reach listed hosts at these private addresses, e.g.
+    /// 10.1.0.0/16 or 192.168.1.5; can be repeated
+    #[arg(long, value_name = "RANGE", help_heading = HEADING)]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub allow_address: Vec<AddressRange>,
 
     /// Allow tasks to mount this directory of the machine and everything in it as a `hostPath`
     /// volume, e.g. /srv/cache; can be repeated
@@ -88,6 +94,7 @@ impl PolicyArgs {
         for (flag, values) in [
             ("--allow-capability", self.allow_capability.clone()),
             ("--allow-host-port", self.allow_host_port.iter().map(u16::to_string).collect()),
+            ("--allow-address", self.allow_address.iter().map(AddressRange::to_string).collect()),
             ("--allow-host-path", self.allow_host_path.clone()),
             ("--allow-image", self.allow_image.clone()),
             ("--pids-limit", pids_limit.iter().map(u32::to_string).collect()),
@@ -123,6 +130,7 @@ mod tests {
         let with_value = |option: &clap::Arg| match option.get_long().unwrap() {
             flag if !option.get_action().takes_values() => format!("--{flag}"),
             "allow-host-path" => "--allow-host-path=/srv".to_owned(),
+            "allow-address" => "--allow-address=10.0.0.0/8".to_owned(),
             flag => format!("--{flag}=100"),
         };
         let mut given: Vec<String> = command.get_arguments().map(with_value).collect();

@@ -154,6 +154,12 @@ pub struct RunArgs {
     #[command(flatten, next_help_heading = EXECUTION)]
     pub cache: CacheModeArgs,
 
+    /// Record the hosts that the tasks contact, and print the annotation that allows only these
+    ///
+    /// The run ignores its own lists of hosts and uses no caches. The lists of operators still apply.
+    #[arg(long, conflicts_with = "refresh_cache", help_heading = EXECUTION)]
+    pub record_hosts: bool,
+
     /// The options that control the behaviour after a step has failed.
     #[command(flatten, next_help_heading = EXECUTION)]
     pub on_failure: OnFailureArgs,

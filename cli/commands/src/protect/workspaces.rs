@@ -288,6 +288,7 @@ mod tests {
             timeout: None,
             parallel: None,
             cache: None,
+            records_hosts: false,
             for_cluster: None,
             traceparent: None,
             tracestate: None,

@@ -156,6 +156,7 @@ fn create_request(
         timeout: request.timeout.clone(),
         parallel: request.parallel,
         cache: request.cache.clone(),
+        record_hosts: request.records_hosts.then_some(true),
         feature_flags: flags.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
         idempotency_key: args.idempotency_key.clone(),
         traceparent: request.traceparent.clone(),

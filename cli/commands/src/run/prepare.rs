@@ -211,6 +211,7 @@ pub fn create_request(settings: &RunSettings, sources: Vec<Source>) -> Result<Ru
         timeout: args.timeout.clone(),
         parallel: args.parallel,
         cache: args.cache.mode().map(str::to_owned),
+        records_hosts: args.record_hosts,
         for_cluster: None,
         // Programs that are started as part of a trace receive its context in this variable.
         traceparent: std::env::var("TRACEPARENT").ok(),

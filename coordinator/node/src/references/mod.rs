@@ -212,7 +212,11 @@ impl Handle {
                 complete.materials.limited.clone_from(&held.materials.limited);
                 restore_secret_access(&mut complete.materials, &held.materials);
                 complete.enforce_secret_limits(&origin);
-                self.propose_result(complete).await
+                complete.submission.host_limits.clone_from(&held.submission.host_limits);
+                match self.add_host_lists(&mut complete, &origin).await {
+                    Ok(()) => self.propose_result(complete).await,
+                    Err(fault) => Err(fault),
+                }
             }
             Err(fault) => Err(fault),
         };

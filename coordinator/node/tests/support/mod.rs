@@ -192,6 +192,7 @@ pub fn prepare_run(manifest: &str, namespace: &str) -> Box<PreparedRun> {
         timeout: None,
         parallel: None,
         cache: None,
+        records_hosts: false,
         for_cluster: None,
         traceparent: None,
         tracestate: None,

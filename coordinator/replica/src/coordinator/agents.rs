@@ -302,9 +302,14 @@ impl Coordinator {
             self.replica.note_unrestored_results(&report);
             let decoded = wire::report_from_wire(report).ok().filter(|(attempt, report)| {
                 // Older coordinators cannot apply these reports.
-                let is_supported =
-                    !matches!(report, Report::Warning { .. } | Report::Observed { .. })
-                        || self.replica.engine().has_rules_of_generation_16(attempt.run);
+                let engine = self.replica.engine();
+                let is_supported = match report {
+                    Report::Warning { .. } | Report::Observed { .. } => {
+                        engine.has_rules_of_generation_16(attempt.run)
+                    }
+                    Report::Hosts { .. } => engine.has_rules_of_generation_17(attempt.run),
+                    _ => true,
+                };
                 is_supported && !caches::is_unexpected_save(&self.replica, attempt, report)
             });
             if let Some((attempt, report)) = &decoded {

@@ -368,6 +368,7 @@ impl LeaderDuties {
                         (requirements.home, requirements.apart, requirements.near) =
                             (None, None, None);
                         requirements.saves_layers = false;
+                        requirements.limits_hosts = false;
                         requirements.cpu_millis = 0;
                         requirements.memory_bytes = 0;
                     }
@@ -432,8 +433,14 @@ impl LeaderDuties {
         }
         let is_prepared = sent.is_some_and(|sent| sent.prepared);
         let spec = (!is_prepared).then(|| self.run_spec(engine, attempt.run));
-        let Some(invocation) = self.task_invocation(engine, &attempt) else { return };
+        let Some(mut invocation) = self.task_invocation(engine, &attempt) else { return };
         let Some(session) = self.sessions.get_mut(agent) else { return };
+        // Since the placement, the agent may have come back with another release or backend.
+        if !self.any_agent && !session.hello.limits_hosts && engine.limits_hosts(&attempt) {
+            let pod_json = r#""this agent cannot enforce the task's list of hosts""#.to_owned();
+            invocation =
+                TaskInvocation { attempt: invocation.attempt, pod_json, ..Default::default() };
+        }
         self.informed_agents.entry(attempt.run).or_default().insert(agent.to_owned());
         let sent = session.sent.entry(attempt.run).or_default();
         sent.prepared = true;
@@ -457,6 +464,7 @@ impl LeaderDuties {
         let pod_json = loaded.secrets.reveal_in_json(pod_json);
         let pod_json =
             pod_json.unwrap_or_else(|error| serde_json::Value::from(error.to_string()).to_string());
+        let host_limits = engine.host_limits(attempt).unwrap_or_default();
         let git_mirror_scope = if engine.is_from_fork(attempt.run) { "forks" } else { "own" };
         Some(TaskInvocation {
             attempt: Some(wire::attempt_to_wire(attempt)),
@@ -476,6 +484,7 @@ impl LeaderDuties {
             artifacts: Vec::new(),
             directory_caches: Vec::new(),
             late_secrets: Vec::new(),
+            host_limits_json: wire::host_limits_to_wire(&host_limits),
             git_mirror_scope: git_mirror_scope.to_owned(),
             inputs: engine.inputs_request(attempt).map(wire::inputs_request_to_wire),
             remembering: engine

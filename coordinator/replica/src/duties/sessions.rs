@@ -18,7 +18,7 @@ const MIN_RESTORE_PROTOCOL: u32 = 2;
 /// The session of an agent, with a record of the messages that the leader has already sent.
 pub(super) struct Session {
     pub(super) id: SessionId,
-    hello: Hello,
+    pub(super) hello: Hello,
     /// Whether the leader has sent the welcome message that confirms this session. The agent
     /// receives no work until then.
     ///
@@ -269,6 +269,7 @@ impl LeaderDuties {
             on_request: false,
             cannot_restore: session.is_some_and(|it| it.hello.protocol < MIN_RESTORE_PROTOCOL),
             cannot_save_layers: session.is_some() && !offer.saves_layers,
+            cannot_limit_hosts: session.is_some_and(|session| !session.hello.limits_hosts),
         });
         if record.is_some_and(|record| record.drain.is_some()) {
             self.draining.insert(name.to_owned());

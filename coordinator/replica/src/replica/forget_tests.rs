@@ -126,6 +126,7 @@ pub(crate) fn submission(run: RunId) -> Submission {
         timeout: None,
         parallel: None,
         cache: None,
+        records_hosts: false,
         for_cluster: None,
         traceparent: None,
         tracestate: None,

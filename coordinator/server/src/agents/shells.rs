@@ -10,11 +10,13 @@ use tenon_engine::RunId;
 use tenon_fault::{Fault, Result, codes};
 use tenon_proto::agent::v1::shell_input::What;
 use tenon_proto::agent::v1::{
-    AttemptId, ShellCall, ShellInput, ShellOrder, ShellOutput, ShellRequest,
+    AttemptId, ShellCall, ShellInput, ShellOrder, ShellOutput, ShellRequest, TaskInvocation,
 };
 use tenon_proto::control::v1::SubscribeRequest;
 use tenon_query::fields;
 use tenon_service::blocking;
+use tenon_tekton::hosts::{ALLOWED_HOSTS, HostLimits};
+use tenon_tekton::pod::Pod;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::Streaming;
@@ -43,6 +45,8 @@ struct AgentSession {
     calls: mpsc::Sender<ShellCall>,
     /// Whether the agent allows shells.
     supports_shells: bool,
+    /// Whether the agent can enforce a list of hosts.
+    limits_hosts: bool,
 }
 
 struct WaitingUser {
@@ -96,12 +100,25 @@ impl Drop for ShellRequests {
     }
 }
 
+/// Returns whether a shell in a task needs an agent that enforces lists of hosts.
+fn has_host_list(task: &TaskInvocation) -> bool {
+    let of_run = serde_json::from_str::<HostLimits>(&task.host_limits_json);
+    of_run.is_ok_and(|limits| limits.needs_proxy())
+        || Pod::from_json(&task.pod_json)
+            .is_ok_and(|pod| pod.annotations.contains_key(ALLOWED_HOSTS))
+}
+
 impl Shells {
     /// Registers a connected agent for shell requests. Returns the channel on which its requests
     /// arrive.
-    pub fn register_agent(self: &Arc<Self>, agent: String, shells: u32) -> ShellRequests {
+    pub fn register_agent(
+        self: &Arc<Self>,
+        agent: String,
+        shells: u32,
+        limits_hosts: bool,
+    ) -> ShellRequests {
         let (calls, requests) = mpsc::channel(MAX_QUEUED_CALLS);
-        let session = AgentSession { calls, supports_shells: shells > 0 };
+        let session = AgentSession { calls, supports_shells: shells > 0, limits_hosts };
         lock(&self.agents).insert(agent.clone(), session);
         ShellRequests { shells: self.clone(), agent, requests }
     }
@@ -132,6 +149,12 @@ impl Shells {
                 );
                 return Err(Fault::new(codes::CONFLICT_AGENT_SHELLS, message)
                     .hint("upgrade the agent, or start it without --shells 0"));
+            }
+            if !line.limits_hosts && order.task.as_ref().is_some_and(has_host_list) {
+                let message =
+                    format!("agent {agent} can no longer enforce the task's list of hosts");
+                return Err(Fault::new(codes::CONFLICT_AGENT_SHELLS, message)
+                    .hint("upgrade the agent, or repeat the task with `tenon runs reproduce`"));
             }
             line.calls.clone()
         };

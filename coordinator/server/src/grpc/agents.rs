@@ -56,8 +56,9 @@ impl Agents for Service {
             caller.check_agent_name(&hello.name)?;
             self.api.enforce_pool_limits(&caller, &mut hello)?;
             let (agent, shells) = (hello.name.clone(), hello.shells);
+            let limits_hosts = hello.limits_hosts;
             let session = self.api.node.begin_session(hello).await?;
-            Ok((session, self.api.shells.register_agent(agent, shells)))
+            Ok((session, self.api.shells.register_agent(agent, shells, limits_hosts)))
         };
         let (session, calls) = self.with_metrics("agent_session", open).await?;
         let SessionChannels { to_node, from_node } = session;

@@ -87,6 +87,7 @@ fn parse_query(call: &mut ApiCall, manifest: String) -> Result<SubmitRequest> {
         timeout: query.optional("timeout")?,
         parallel: query.number("parallel")?,
         cache: query.optional("cache")?,
+        record_hosts: None,
         feature_flags: query.pairs("featureFlag")?.into_iter().collect(),
         idempotency_key: None,
         files: Vec::new(),

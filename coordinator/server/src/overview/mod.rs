@@ -152,6 +152,9 @@ pub struct AttemptView {
     /// How much faster the attempt was than the task's last one with empty directories, in milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub directory_caches_saved_ms: Option<i64>,
+    /// The hosts that the finished attempt has tried to reach, if it has a list or records them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hosts: Option<Box<tenon_engine::host_use::HostUse>>,
 }
 
 /// A step or sidecar.

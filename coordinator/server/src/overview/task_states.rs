@@ -95,6 +95,7 @@ impl TaskStates {
                 attempt.cache = CacheView::from_event(event);
                 attempt.directory_caches = DirectoryCacheView::from_event(event);
                 attempt.directory_caches_saved_ms = event.directory_caches_saved_ms;
+                attempt.hosts.clone_from(&event.hosts);
             }
             _ => update_step(find_attempt(run, event), event),
         }

@@ -264,6 +264,8 @@ pub fn redact_tasks(view: &mut RunTasks) {
                 // Problems with caches can name agents, Secrets and the limits of the cluster.
                 attempt.cache.iter_mut().for_each(|cache| cache.message = None);
                 attempt.directory_caches.iter_mut().for_each(|used| used.message = None);
+                // Hosts and the reasons for refusals can reveal the private network.
+                attempt.hosts = None;
             }
         }
     }

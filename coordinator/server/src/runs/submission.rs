@@ -95,6 +95,7 @@ pub fn prepare_run(
             parallel => parallel,
         },
         cache: parse_cache_mode(request.cache.as_deref())?,
+        records_hosts: request.record_hosts.unwrap_or(false),
         for_cluster: match request.backend.as_deref() {
             None | Some("") => None,
             Some(cluster_run::CLUSTER) => Some(true),

@@ -133,6 +133,7 @@ fn retain_snapshots(report: &mut Report, mut keep: impl FnMut(&str) -> bool) {
             | report::What::SidecarStarted(_)
             | report::What::SidecarEnded(_)
             | report::What::Warning(_)
+            | report::What::Hosts(_)
             | report::What::Tested(_),
         )
         | None => {}

@@ -55,6 +55,7 @@ fn agents() -> impl Strategy<Value = Vec<Agent>> {
             Agent {
                 name: format!("agent-{index}"),
                 cannot_save_layers: false,
+                cannot_limit_hosts: false,
                 labels: [("zone".to_owned(), str::to_owned(zone))].into(),
                 taints: taints.into_iter().map(|taint| taint.parse().unwrap()).collect(),
                 slots,
@@ -120,6 +121,7 @@ fn attempts() -> impl Strategy<Value = Vec<WaitingAttempt>> {
                     namespace: namespace.to_owned(),
                     affinity_to_files: crate::work::FileAffinity::default(),
                     saves_layers: false,
+                    limits_hosts: false,
                     store_use: crate::work::StoreUse::None,
                     node_selector: zone.map(label).into_iter().collect(),
                     images: BTreeSet::from_iter(images.into_iter().map(str::to_owned)),

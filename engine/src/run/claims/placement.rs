@@ -62,10 +62,11 @@ impl Run {
         if of_pod.delegated {
             return Arc::new(self.cluster_run_requirements(of_pod.as_ref().clone()));
         }
-        if of_pod.claims.is_empty() {
+        let limits_hosts = task_run.pod().is_some_and(|pod| self.limits_hosts_of(pod));
+        if of_pod.claims.is_empty() && !limits_hosts {
             return of_pod.clone();
         }
-        let mut needs = of_pod.as_ref().clone();
+        let mut needs = Requirements { limits_hosts, ..of_pod.as_ref().clone() };
         let (mut own, mut copied) = (Vec::new(), Vec::new());
         for name in &of_pod.claims {
             let claim = self.find_claim(shared, name);

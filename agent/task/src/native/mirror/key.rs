@@ -8,7 +8,7 @@ use tenon_proto::agent::v1::TaskInvocation;
 use tenon_steps::config::{
     REPOSITORY_CREDENTIALS_VARIABLE, REPOSITORY_URL_VARIABLE, SHARED_URLS_PREFIX,
 };
-use tenon_tekton::pod::{NATIVE_IMAGE, NATIVE_PROGRAM, NATIVE_SECRET, Pod};
+use tenon_tekton::pod::{NATIVE_PROGRAM, NATIVE_SECRET, Pod};
 use tenon_tekton::v1::Step;
 
 use super::hash;
@@ -33,7 +33,8 @@ impl MirrorKey {
         let (step, container) = (pod.steps.first()?, plan.steps.first()?);
         let is_allowed = !task.git_mirror_scope.is_empty()
             && task.directory_caches.is_empty()
-            && runs_only_tenon(pod)
+            // Other code would share the step's network, and could pose as the Git server.
+            && pod.runs_only_tenon()
             && is_unchanged_clone(step, container);
         let url = container.env.get("param:url").filter(|url| is_allowed && is_on_a_server(url))?;
         let files = container.spec.credentials.iter();
@@ -53,27 +54,6 @@ impl MirrorKey {
         });
         Some(MirrorKey { name: hash(&parts.to_string()), url_hash: hash(url) })
     }
-}
-
-/// Returns whether no code of the user can run before the first step has ended. Such code would
-/// share the step's network, and could pose as the Git server. The containers of later steps start
-/// early, so their images and mounts matter too.
-fn runs_only_tenon(pod: &Pod) -> bool {
-    let is_native = |step: &Step| {
-        step.image == NATIVE_IMAGE
-            && step.volume_mounts.iter().all(|mount| is_workspace_path(&mount.mount_path))
-    };
-    pod.sidecars.is_empty() && pod.breakpoints.is_none() && pod.steps.iter().all(is_native)
-}
-
-/// Returns whether a mount path has the form `/workspace/NAME`. A deeper path could pass through a
-/// link in another volume, so that the mount replaces a program such as Git.
-fn is_workspace_path(path: &str) -> bool {
-    let name = path.strip_prefix(BASE_DIR).and_then(|rest| rest.strip_prefix('/'));
-    name.is_some_and(|name| {
-        name.starts_with(|first: char| first.is_ascii_alphanumeric())
-            && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c))
-    })
 }
 
 /// Returns whether a step is `git-clone` with nothing but its params.

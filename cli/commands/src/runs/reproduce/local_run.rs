@@ -117,6 +117,7 @@ impl LocalRun {
             parallel: None,
             rerun: None,
             can_be_released: false,
+            host_limits: Default::default(),
             resolved: BTreeMap::new(),
             to_resolve: false,
             delegated: false,

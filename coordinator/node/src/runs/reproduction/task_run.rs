@@ -11,6 +11,7 @@ use tenon_engine::declared_paths::{BUILD_CACHE_PATHS, CACHE_PATHS, INPUTS};
 use tenon_engine::task_cache::recipe::{MODE, OFF, REFRESH};
 use tenon_fault::Result;
 use tenon_tekton::budget::Budget;
+use tenon_tekton::hosts::ALLOWED_HOSTS;
 use tenon_tekton::k8s::{ObjectMeta, ServiceAccount};
 use tenon_tekton::pod::{NATIVE_IMAGE, PlanInput, Pod, claim_templates, plan};
 use tenon_tekton::v1::{TaskRun, TaskRunSpec, TaskRunStatus, TaskSpec};
@@ -183,6 +184,13 @@ impl<'a> FirstAttempt<'a> {
             && annotations.get(TEST_REPORTS) == of_run.annotations.get(TEST_REPORTS);
         if is_inherited && self.reason() != "TestReportsIncomplete" {
             annotations.entry(INCOMPLETE_TEST_REPORTS.to_owned()).or_insert("warn".to_owned());
+        }
+        let mut limits = submission.host_limits_of(&self.pod);
+        // An invalid list stays in the annotation, so that the task is refused again.
+        if self.pod.add_own_hosts(&mut limits).is_ok() {
+            annotations.remove(ALLOWED_HOSTS);
+            annotations
+                .extend(limits.to_list().map(|list| (ALLOWED_HOSTS.to_owned(), list.into())));
         }
         ObjectMeta { name, namespace, labels, annotations, ..ObjectMeta::default() }
     }

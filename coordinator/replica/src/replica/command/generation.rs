@@ -82,3 +82,6 @@ pub const LISTENERS: u32 = 16;
 
 /// The version of the Raft command set in which tasks can work on copies of their claims.
 pub const CLAIM_COPIES: u32 = 17;
+
+/// The version of the Raft command set in which runs can have lists of hosts.
+pub const HOST_LISTS: u32 = 17;

@@ -1,0 +1,133 @@
+//! Stores the lists of hosts that operators set, and adds them to new runs.
+//!
+//! The lists are stored outside of all namespaces, so that deleting a namespace does not lift them.
+//! The verified origin of a run selects its lists.
+
+use serde::{Deserialize, Serialize};
+use tenon_engine::VerifiedOrigin;
+use tenon_fault::{Fault, Result, codes};
+use tenon_intake::PreparedRun;
+use tenon_replica::command::HOST_LISTS;
+use tenon_replica::replica::ObjectKey;
+use tenon_service::blocking;
+use tenon_tekton::hosts::{HostLimit, HostLimits, HostList, ListSource};
+
+use crate::Handle;
+
+/// The kind of the stored lists.
+pub const HOST_LIST: &str = "HostList";
+
+/// The tasks to which an operator's list applies.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ListTarget {
+    /// Empty for the forks in all namespaces. With a repository, it only decides who sees the list.
+    pub namespace: String,
+    /// If not empty, the list applies to the runs of this repository, even after it has moved.
+    pub repository: String,
+    pub source: ListSource,
+}
+
+/// The content of a stored list.
+#[derive(Serialize, Deserialize)]
+pub struct StoredHostList {
+    pub target: ListTarget,
+    pub hosts: HostList,
+}
+
+impl ListTarget {
+    pub fn key(&self) -> ObjectKey {
+        let owner = match &*self.repository {
+            "" => format!("namespace/{}", self.namespace),
+            repository => format!("repository/{repository}"),
+        };
+        let name = match &self.source {
+            ListSource::Namespace | ListSource::Pipeline => owner,
+            ListSource::Forks => format!("{owner}:forks"),
+            ListSource::Secret(name) => format!("{owner}:secret/{name}"),
+        };
+        ObjectKey::new(HOST_LIST, "", &name)
+    }
+}
+
+/// Returns the targets of all lists that can apply to a run.
+fn find_targets(run: &PreparedRun, origin: &VerifiedOrigin) -> Vec<ListTarget> {
+    let target = |namespace: &str, repository: &str, source| ListTarget {
+        namespace: namespace.to_owned(),
+        repository: repository.to_owned(),
+        source,
+    };
+    let namespace = origin.namespace.as_str();
+    let mut targets = vec![target(namespace, "", ListSource::Namespace)];
+    if origin.from_fork {
+        targets.extend([namespace, ""].map(|namespace| target(namespace, "", ListSource::Forks)));
+    }
+    let materials = &run.materials;
+    let is_withheld =
+        |name: &str| materials.limited.get(name).is_some_and(|it| it.secret.is_none());
+    for name in materials.secrets.keys().filter(|name| !is_withheld(name)) {
+        let source = ListSource::Secret(name.clone());
+        if origin.has_repository() {
+            targets.push(target(namespace, &origin.repository, source.clone()));
+        }
+        targets.push(target(namespace, "", source));
+    }
+    targets
+}
+
+fn old_member_error() -> Fault {
+    let message = "lists of hosts need the current release on all coordinators, but one is older or \
+                   has not responded yet";
+    Fault::new(codes::CONFLICT_OLD_MEMBER, message)
+        .hint("upgrade and start all coordinators, then repeat the request")
+}
+
+impl Handle {
+    /// Fails if a coordinator could accept runs without their lists.
+    pub async fn check_host_lists_are_supported(&self) -> Result<()> {
+        let member = self.require_member()?;
+        if self.generation_of_new_runs(&member).await < HOST_LISTS {
+            return Err(old_member_error());
+        }
+        Ok(())
+    }
+
+    /// Gives a run the current lists of the operators, instead of those of the run that it repeats.
+    /// Fails if the cluster cannot enforce all lists of the run.
+    pub(crate) async fn add_host_lists(
+        &self,
+        run: &mut PreparedRun,
+        origin: &VerifiedOrigin,
+    ) -> Result<()> {
+        let (handle, targets) = (self.clone(), find_targets(run, origin));
+        let submission = &mut run.submission;
+        submission.host_limits.lists = blocking(move || handle.read_host_lists(&targets)).await?;
+        if submission.generation() < Some(HOST_LISTS) {
+            if submission.limits_hosts() {
+                return Err(old_member_error());
+            }
+            // An older coordinator would store the run without this field.
+            submission.host_limits = HostLimits::default();
+        }
+        if let Some(list) = submission.host_limits.lists.first().filter(|_| submission.delegated) {
+            let message = format!("a Kubernetes cluster cannot enforce {}", list.source);
+            return Err(Fault::new(codes::INVALID_FOR_CLUSTER, message)
+                .hint("use another backend; `tenon hosts list` shows the lists"));
+        }
+        Ok(())
+    }
+
+    /// Returns those of the lists that exist. Blocks the thread.
+    fn read_host_lists(&self, targets: &[ListTarget]) -> Result<Vec<HostLimit>> {
+        let mut lists = Vec::new();
+        for target in targets {
+            let Some(stored) = self.stored_object(&target.key())? else { continue };
+            let stored = StoredHostList::deserialize(&*stored.content).map_err(|_| {
+                Fault::internal(
+                    "a newer release has stored a list of hosts; upgrade this coordinator",
+                )
+            })?;
+            lists.push(HostLimit { source: target.source.clone(), hosts: stored.hosts });
+        }
+        Ok(lists)
+    }
+}
