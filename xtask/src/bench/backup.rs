@@ -48,7 +48,7 @@ impl Drop for Service {
 /// Builds Tenon, and measures two backups to a directory.
 pub fn run() -> Result<Vec<Measure>> {
     run_command(cargo(&["build", "--profile", PROFILE, "--package", "tenon"]))?;
-    let bench = Bench::new(target_dir().join(PROFILE))?;
+    let bench = Bench::with_program(target_dir().join(PROFILE).join("tenon"))?;
     let measured = measure(&bench);
     fs::remove_dir_all(&bench.dir)
         .map_err(|error| format!("cannot remove {:?}: {error}", bench.dir))?;

@@ -23,7 +23,7 @@ pub fn run(catalog: Option<&str>) -> Result<Vec<Measure>> {
     let mut build = cargo(&["build", "--profile", PROFILE, "--examples", "--bins"]);
     build.args(["--package", "tenon", "--package", "tenon-engine"]);
     run_command(build)?;
-    let bench = Bench::new(target_dir().join(PROFILE))?;
+    let bench = Bench::with_program(target_dir().join(PROFILE).join("tenon"))?;
     let mut measures = Vec::new();
     for measure in
         [Bench::one_step_on_docker, Bench::ten_steps_on_docker, Bench::one_step_on_the_host]
@@ -45,17 +45,17 @@ pub fn run(catalog: Option<&str>) -> Result<Vec<Measure>> {
 
 /// The directories that the measurements use.
 pub(super) struct Bench {
-    /// The directory with the release builds of Tenon.
-    release: PathBuf,
+    /// The build of Tenon that is measured.
+    program: PathBuf,
     /// A temporary directory for the files of the measurements.
     pub(super) dir: PathBuf,
 }
 
 impl Bench {
-    pub(super) fn new(release: PathBuf) -> Result<Bench> {
+    pub(super) fn with_program(program: PathBuf) -> Result<Bench> {
         let dir = std::env::temp_dir().join(format!("tenon-bench-{}", std::process::id()));
         fs::create_dir_all(&dir).map_err(|error| format!("cannot create {dir:?}: {error}"))?;
-        Ok(Bench { release, dir })
+        Ok(Bench { program, dir })
     }
 
     /// Writes a file to the temporary directory of the measurements, and returns its path.
@@ -67,7 +67,7 @@ impl Bench {
 
     /// Creates a `tenon` command that stores its state in the temporary directory.
     pub(super) fn tenon(&self, backend: &str) -> Command {
-        let mut command = Command::new(self.release.join("tenon"));
+        let mut command = Command::new(&self.program);
         command
             .env("TENON_STATE_DIR", self.dir.join("state"))
             .env("TENON_BACKEND", backend)
@@ -280,7 +280,7 @@ impl Bench {
 
     /// Measures how long the engine needs to plan a Pipeline with a thousand tasks.
     fn thousand_tasks(&self) -> Result<Measure> {
-        let output = Command::new(self.release.join("examples/plan_thousand_tasks"))
+        let output = Command::new(self.program.with_file_name("examples/plan_thousand_tasks"))
             .output()
             .map_err(|error| format!("cannot run the plan example: {error}"))?;
         let text = String::from_utf8_lossy(&output.stdout);
@@ -314,7 +314,7 @@ fn output_script() -> String {
     )
 }
 
-fn docker_run(argv: &[&str]) -> Command {
+pub(super) fn docker_run(argv: &[&str]) -> Command {
     let mut command = Command::new("docker");
     command.args(["run", "--rm", "busybox"]).args(argv);
     command
@@ -348,7 +348,7 @@ pub(super) fn millis(command: &mut Command) -> Result<f64> {
 
 /// Waits for a process to exit. Returns its exit status and its peak memory usage in MB.
 #[expect(unsafe_code, reason = "rustix has no `wait4`")]
-fn wait_with_peak(child: &Child) -> Result<(ExitStatus, f64)> {
+pub(super) fn wait_with_peak(child: &Child) -> Result<(ExitStatus, f64)> {
     let pid = i32::try_from(child.id()).map_err(|error| error.to_string())?;
     let mut status = 0;
     // SAFETY: rusage only contains integers, for which zero is a valid value. Both pointers are

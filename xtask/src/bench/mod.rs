@@ -7,6 +7,7 @@ mod backup;
 mod build;
 mod builds;
 mod clusters;
+mod hosts;
 mod local;
 mod measure;
 mod planning;
@@ -25,6 +26,7 @@ Suites:
   backup         A backup of 2 GB of files of which 5 % have changed, compared with the first one
   build          The CPU time of `cargo install`, and the size of the program
   builds         The Node.js example and a task with a user namespace, compared with `docker run`
+  hosts          Tasks with a list of hosts, compared with the same tasks without one
   local          `tenon run` on this machine, compared with `docker run`
     --catalog DIR  Directory for the measurement of `tenon validate` [default: generated Tasks]
   control-plane  A cluster with simulated agents
@@ -56,6 +58,7 @@ pub fn run(args: &[String], ask: bool) -> ExitCode {
         Some("backup") => backup::run(),
         Some("build") => build::run(),
         Some("builds") => builds::run(ask),
+        Some("hosts") => hosts::run(ask),
         Some("local") => local::run(catalog.map(String::as_str)),
         Some(suite @ ("control-plane" | "fleet")) => clusters::run(suite, &options, ask),
         Some("web") => web::run(&options),
