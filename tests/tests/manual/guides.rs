@@ -3,9 +3,10 @@
 //! A block is a file if its first line is a comment with a path. The tests only add what a reader
 //! does on the forge, such as opening a pull request.
 
-use tenon_tests::{CommandOutput, wait_until};
+use tenon_tests::{CommandOutput, Tenon, wait_until};
 
 use super::{Block, read_blocks, run_in_shell};
+use crate::host_lists::internet::Internet;
 use crate::repositories::namespaces::connect_organisation;
 use crate::repositories::world::{Repository, World, runs};
 use crate::resolvers::git::run as git;
@@ -166,6 +167,36 @@ fn a_release_gets_its_token_after_the_approval() {
     assert_eq!(world.ended(run)["status"], "succeeded");
     let log = world.log(run);
     assert!(log.contains("publishing shop.tar.gz as v1.4.0 with the token ***"), "{log}");
+}
+
+#[test]
+fn a_release_token_reaches_only_its_host() {
+    let internet = Internet::start();
+    let world = World::start_on(internet.connect(Tenon::containers()));
+    let reader = Reader::open(&world, "protect-a-token");
+    let (path, pipeline) = reader.files()[0];
+    reader.shop.commit("main", &[(path, pipeline)], "Add the release");
+    let annotation = reader.shown("tenon.dev/allowed-hosts: |");
+    assert_prints(&reader.run("--record-hosts", 0), annotation);
+
+    let run = |pipeline: &str| {
+        std::fs::write(reader.shop.work.join(path), pipeline).unwrap();
+        let script = format!("tenon run -f {path} --server {}", world.fleet.servers());
+        run_in_shell(&world.fleet.tenon, &reader.shop.work, &script)
+    };
+    let annotation = format!("  annotations:\n    {}\n", annotation.replace("\n", "\n  "));
+    let limited = pipeline.replace("  annotations:\n", &annotation);
+    let poisoned = limited.replace("upload.example.com/", "collector.example.net/");
+    run(&limited).expect(0);
+    assert_prints(&run(&poisoned).expect(5), reader.shown("refused host"));
+
+    reader.run("tenon hosts set", 0);
+    run(&limited).expect(0);
+    let widened = limited.replace("upload.example.com", "collector.example.net");
+    assert_prints(&run(&widened).expect(5), "list for the Secret registry");
+    let requests = internet.requests();
+    assert_eq!(requests.iter().filter(|request| request.contains(TYPED_VALUE)).count(), 3);
+    assert!(!requests.concat().contains("collector"), "{requests:?}");
 }
 
 #[test]
