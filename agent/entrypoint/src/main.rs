@@ -22,7 +22,6 @@
 #![allow(unsafe_code, reason = "the entrypoint forks, handles signals and creates namespaces")]
 
 mod cached_files;
-mod connection_threads;
 mod copy_claim;
 mod launcher;
 mod lend;

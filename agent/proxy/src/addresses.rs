@@ -58,7 +58,7 @@ impl AddressRules {
         if address.is_unspecified() || self.belongs_to_task(address) {
             return false;
         }
-        // A wide range such as 0.0.0.0/0 must not open the machine or a cloud's metadata service.
+        // A wide range such as 0.0.0.0/0 must not open the machine or its link-local services.
         let covers = |range: &AddressRange| {
             range.0.contains(&address) && (!is_local(address) || is_local(range.0.network()))
         };
@@ -66,7 +66,10 @@ impl AddressRules {
     }
 
     pub(crate) fn belongs_to_task(&self, address: IpAddr) -> bool {
-        self.task_networks.iter().any(|range| range.0.contains(&address.to_canonical()))
+        let address = address.to_canonical();
+        // The owner can name a single address in such a network, such as the machine's own.
+        !self.allowed.contains(&AddressRange(address.into()))
+            && self.task_networks.iter().any(|range| range.0.contains(&address))
     }
 }
 
@@ -127,6 +130,7 @@ mod tests {
             assert!(!allows(&everything, address), "{address}");
         }
         assert!(allows(&["127.0.0.1"], "127.0.0.1"));
+        assert!(allows(&["10.213.0.1"], "10.213.0.1"));
         assert!(allows(&["169.254.7.0/24"], "169.254.7.7"));
     }
 }

@@ -14,6 +14,7 @@ use tenon_hosts::Destination;
 use crate::connection::MAX_BUFFER_BYTES;
 use crate::rejection::{Body, Rejection};
 use crate::route::Upstream;
+use crate::socket::Socket;
 
 /// The headers that only concern one connection.
 const HOP_HEADERS: [&str; 9] = [
@@ -27,6 +28,7 @@ const HOP_HEADERS: [&str; 9] = [
     "transfer-encoding",
     "upgrade",
 ];
+const MAX_RESPONSE_HEADERS: usize = 500;
 /// The header with which Squid marks its own error pages.
 const SQUID_ERROR: &str = "x-squid-error";
 
@@ -36,7 +38,7 @@ pub(crate) async fn forward(
     mut request: Request<Incoming>,
     to: &Destination,
     upstream: Upstream,
-    drive: impl FnOnce(http1::Connection<TokioIo<tokio::net::TcpStream>, Incoming>),
+    drive: impl FnOnce(http1::Connection<TokioIo<Socket>, Incoming>),
 ) -> Result<Response<Body>, Rejection> {
     let is_proxy = upstream.is_proxy;
     rewrite(&mut request, to, &upstream).ok_or_else(|| Rejection::invalid("the URL is invalid"))?;
@@ -44,6 +46,9 @@ pub(crate) async fn forward(
         |error: hyper::Error| Rejection::unreachable(format!("the request has failed: {error}"));
     let mut builder = http1::Builder::new();
     builder.preserve_header_case(true).title_case_headers(true).max_buf_size(MAX_BUFFER_BYTES);
+    // Clients accept such responses from old servers.
+    builder.max_headers(MAX_RESPONSE_HEADERS).allow_spaces_after_header_name_in_responses(true);
+    builder.allow_obsolete_multiline_headers_in_responses(true);
     let handshake = builder.handshake(TokioIo::new(upstream.stream));
     let (mut sender, connection) = handshake.await.map_err(failed)?;
     drive(connection);
@@ -53,9 +58,7 @@ pub(crate) async fn forward(
     let is_proxy_error = status == StatusCode::PROXY_AUTHENTICATION_REQUIRED
         || response.headers().contains_key(SQUID_ERROR);
     if is_proxy && is_proxy_error {
-        return Err(Rejection::unreachable(format!(
-            "the machine's proxy has responded with {status}"
-        )));
+        return Err(Rejection::of_machine_proxy(&format!("has responded with {status}")));
     }
     if status == StatusCode::SWITCHING_PROTOCOLS {
         return Err(Rejection::unreachable(
@@ -78,7 +81,12 @@ fn rewrite(request: &mut Request<Incoming>, to: &Destination, upstream: &Upstrea
     *request.uri_mut() = format!("{origin}{}{query}", request.uri().path()).parse().ok()?;
     *request.version_mut() = Version::HTTP_11;
     let headers = request.headers_mut();
+    let is_chunked = headers.contains_key(TRANSFER_ENCODING);
     remove_hop_headers(headers);
+    if is_chunked {
+        // Without this header, the HTTP library would omit the body of a GET request.
+        headers.insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
+    }
     headers.insert(HOST, HeaderValue::try_from(server).ok()?);
     if let Some(credentials) = &upstream.authorization {
         headers.insert(PROXY_AUTHORIZATION, credentials.clone());

@@ -1,7 +1,7 @@
 //! The HTTP proxy through which a task with a list of hosts reaches other machines.
 //!
-//! Such a task has no network besides its loopback interface. Its entrypoints relay a port of that
-//! interface to Unix sockets of this proxy. The proxy checks each requested host against the lists,
+//! Such a task has no network besides its loopback interface. Its entrypoints accept connections on
+//! that interface, and pass them to this proxy. The proxy checks each requested host against the lists,
 //! resolves the name itself, checks the address, and connects to exactly that address. It decrypts
 //! nothing, and never resolves a name that it refuses.
 //!
@@ -12,11 +12,14 @@
 mod addresses;
 mod connection;
 mod forward;
+mod handover;
 mod host_log;
+mod lookup;
 mod rejection;
 mod request;
 mod route;
 mod server;
+mod socket;
 mod tunnel;
 
 pub use addresses::{AddressRange, AddressRules};

@@ -14,19 +14,31 @@ pub(crate) type Body = Either<Incoming, Full<Bytes>>;
 pub(crate) struct Rejection {
     pub status: StatusCode,
     pub message: String,
+    /// Whether the machine's proxy is the cause. Programs hide the response to CONNECT, so the task's
+    /// report names such a problem.
+    pub is_of_machine_proxy: bool,
 }
 
 impl Rejection {
+    fn new(status: StatusCode, message: String) -> Rejection {
+        Rejection { status, message, is_of_machine_proxy: false }
+    }
+
     pub fn invalid(message: &str) -> Rejection {
-        Rejection { status: StatusCode::BAD_REQUEST, message: message.to_owned() }
+        Rejection::new(StatusCode::BAD_REQUEST, message.to_owned())
     }
 
     pub fn refused(reason: &str) -> Rejection {
-        Rejection { status: StatusCode::FORBIDDEN, message: format!("refused host: {reason}") }
+        Rejection::new(StatusCode::FORBIDDEN, format!("refused host: {reason}"))
     }
 
     pub fn unreachable(message: String) -> Rejection {
-        Rejection { status: StatusCode::BAD_GATEWAY, message }
+        Rejection::new(StatusCode::BAD_GATEWAY, message)
+    }
+
+    pub fn of_machine_proxy(problem: &str) -> Rejection {
+        let rejection = Rejection::unreachable(format!("the machine's proxy {problem}"));
+        Rejection { is_of_machine_proxy: true, ..rejection }
     }
 
     pub fn into_response(self) -> Response<Body> {

@@ -1,8 +1,8 @@
 //! Decides whether and how the proxy connects to a destination, and opens the connection.
 
 use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::os::fd::OwnedFd;
 use std::time::Duration;
 
 use base64::Engine as _;
@@ -10,21 +10,23 @@ use hyper::header::HeaderValue;
 use percent_encoding::percent_decode_str;
 use tenon_hosts::{Access, Destination, HostLimits};
 use tenon_webclient::Proxies;
-use tokio::net::{TcpStream, lookup_host};
+use tokio::net::{TcpSocket, TcpStream, lookup_host};
 use tokio::time::timeout;
 use url::Url;
 
+use crate::lookup::Resolver;
 use crate::rejection::Rejection;
+use crate::socket::Socket;
 use crate::{AddressRules, Verdict};
 
 /// The name under which steps reach the allowed ports of the machine's loopback interface.
 pub const MACHINE_HOST: &str = "host.tenon.internal";
-/// The timeout for connecting to one address.
+/// The timeout for connecting to the last address of a host.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
+/// The time after which the next address of a host is tried.
+const NEXT_ADDRESS_DELAY: Duration = Duration::from_secs(4);
 /// The maximum number of addresses of a host that are tried.
 const MAX_ADDRESSES: usize = 8;
-/// The timeout for resolving a name that the machine's proxy can also resolve.
-const OPTIONAL_LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Everything that determines where a task may connect.
 #[derive(Clone, Default)]
@@ -43,13 +45,15 @@ pub(crate) enum Route<'a> {
     Direct(Vec<SocketAddr>),
     /// A connection through the machine's proxy with this URL.
     Proxied(&'a Url),
+    /// A connection to a server of the task itself, with a socket in its network.
+    WithinTask(OwnedFd, SocketAddr),
     /// The name cannot be resolved.
     Unresolved(io::Error),
 }
 
 /// An open connection to a destination, or to the machine's proxy.
 pub(crate) struct Upstream {
-    pub stream: TcpStream,
+    pub stream: Socket,
     pub is_proxy: bool,
     /// The value of the header `Proxy-Authorization` for the machine's proxy.
     pub authorization: Option<HeaderValue>,
@@ -57,13 +61,12 @@ pub(crate) struct Upstream {
 
 pub(crate) struct Router {
     settings: Settings,
-    /// Whether a lookup has timed out. Behind a proxy, further lookups would only delay the task.
-    is_dns_silent: AtomicBool,
+    resolver: Resolver,
 }
 
 impl Router {
     pub fn new(settings: Settings) -> Router {
-        Router { settings, is_dns_silent: AtomicBool::new(false) }
+        Router { settings, resolver: Resolver::new() }
     }
 
     /// Returns the route to a destination and the verdict that allows it, or the reason for its
@@ -85,7 +88,7 @@ impl Router {
         let url = Url::parse(&format!("{scheme}://{}:{}", to.host(), to.port()));
         let url = url.map_err(|_| "not a valid host".to_owned())?;
         let proxy = self.settings.machine_proxies.select(&url);
-        let addresses = match self.resolve(to, proxy.is_some()).await {
+        let addresses = match self.resolver.resolve(to, proxy.is_some()).await {
             // An operator has registered the forge, so its address may be private.
             Ok(addresses) if verdict == Verdict::Forge => Ok(addresses),
             Ok(addresses) => Ok(self.select_allowed(addresses)?),
@@ -109,23 +112,6 @@ impl Router {
         ]))
     }
 
-    async fn resolve(&self, to: &Destination, is_optional: bool) -> io::Result<Vec<SocketAddr>> {
-        if let Some(address) = to.address() {
-            return Ok(vec![SocketAddr::new(address, to.port())]);
-        }
-        let lookup = async { Ok(lookup_host((to.host(), to.port())).await?.collect()) };
-        if !is_optional {
-            return lookup.await;
-        }
-        if !self.is_dns_silent.load(Ordering::Relaxed)
-            && let Ok(found) = timeout(OPTIONAL_LOOKUP_TIMEOUT, lookup).await
-        {
-            return found;
-        }
-        self.is_dns_silent.store(true, Ordering::Relaxed);
-        Err(io::ErrorKind::TimedOut.into())
-    }
-
     /// Removes the addresses that tasks may not reach. Fails with the reason if none remains.
     fn select_allowed(&self, mut addresses: Vec<SocketAddr>) -> Result<Vec<SocketAddr>, String> {
         let rules = &self.settings.addresses;
@@ -136,11 +122,21 @@ impl Router {
             Some(address) if rules.belongs_to_task(address) => {
                 Err("the address of a task".to_owned())
             }
-            Some(address) => {
-                Err(format!("a private address; allow it with --allow-address {address}"))
-            }
+            // Steps and the viewers of public runs must not learn the address.
+            Some(_) => Err("a private address; allow it with --allow-address".to_owned()),
         }
     }
+}
+
+/// Returns the address of a destination in the task's own network. Some programs request such
+/// destinations from the proxy, because they ignore `NO_PROXY`.
+pub(crate) fn find_own_address(to: &Destination) -> Option<SocketAddr> {
+    let address = match to.address() {
+        Some(IpAddr::V4(address)) if address.is_loopback() || address.is_unspecified() => address,
+        None if to.host().rsplit('.').next() == Some("localhost") => Ipv4Addr::LOCALHOST,
+        _ => return None,
+    };
+    Some((address, to.port()).into())
 }
 
 impl Route<'_> {
@@ -154,11 +150,15 @@ impl Route<'_> {
             }
             Route::Proxied(proxy) => {
                 let stream = connect_to_proxy(proxy).await.map_err(|error| {
-                    Rejection::unreachable(format!(
-                        "cannot connect to the machine's proxy: {error}"
-                    ))
+                    Rejection::of_machine_proxy(&format!("cannot be reached: {error}"))
                 })?;
                 Ok(Upstream { stream, is_proxy: true, authorization: encode_credentials(proxy) })
+            }
+            Route::WithinTask(socket, address) => {
+                let stream = connect_with(socket, address).await.map_err(|error| {
+                    Rejection::unreachable(format!("cannot connect to the task's port: {error}"))
+                })?;
+                Ok(Upstream { stream, is_proxy: false, authorization: None })
             }
             Route::Unresolved(error) => {
                 Err(Rejection::unreachable(format!("cannot resolve the host: {error}")))
@@ -167,21 +167,31 @@ impl Route<'_> {
     }
 }
 
-async fn connect_to_any(mut addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
+async fn connect_with(socket: OwnedFd, address: SocketAddr) -> io::Result<Socket> {
+    let socket = std::net::TcpStream::from(socket);
+    socket.set_nonblocking(true)?;
+    let connecting = TcpSocket::from_std_stream(socket).connect(address);
+    Socket::from_stream(timeout(CONNECT_TIMEOUT, connecting).await??)
+}
+
+async fn connect_to_any(mut addresses: Vec<SocketAddr>) -> io::Result<Socket> {
     // Many machines have an IPv6 address without a working route.
     addresses.sort_by_key(SocketAddr::is_ipv6);
     let mut first_error = None;
-    for address in addresses.into_iter().take(MAX_ADDRESSES) {
-        let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await;
+    addresses.truncate(MAX_ADDRESSES);
+    for address in &addresses {
+        let is_last = addresses.last() == Some(address);
+        let limit = if is_last { CONNECT_TIMEOUT } else { NEXT_ADDRESS_DELAY };
+        let connected = timeout(limit, TcpStream::connect(address)).await;
         match connected.map_err(io::Error::from).flatten() {
-            Ok(stream) => return stream.set_nodelay(true).map(|()| stream),
+            Ok(stream) => return Socket::from_stream(stream),
             Err(error) => _ = first_error.get_or_insert(error),
         }
     }
     Err(first_error.unwrap_or_else(|| io::Error::other("it has no address")))
 }
 
-async fn connect_to_proxy(proxy: &Url) -> io::Result<TcpStream> {
+async fn connect_to_proxy(proxy: &Url) -> io::Result<Socket> {
     let server = proxy.host_str().zip(proxy.port_or_known_default());
     let Some((host, port)) = server.filter(|_| proxy.scheme() == "http") else {
         return Err(io::Error::other("only proxies with http:// URLs are supported"));

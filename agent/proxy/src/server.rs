@@ -18,8 +18,6 @@ use crate::{HostLog, Settings, Verdict};
 
 /// The maximum number of open connections of a task. Further connections wait.
 pub const MAX_CONNECTIONS: usize = 512;
-/// The maximum number of names that are resolved for a task at the same time.
-const MAX_LOOKUPS: usize = 8;
 /// The delay after an error of `accept`, such as a lack of file descriptors.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
@@ -72,8 +70,7 @@ impl Proxy {
         stop: &CancellationToken,
         report_start: impl FnOnce(),
     ) -> io::Result<()> {
-        let mut builder = tokio::runtime::Builder::new_current_thread();
-        let runtime = builder.enable_all().max_blocking_threads(MAX_LOOKUPS).build()?;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let served = runtime.block_on(async {
             let permits = Arc::new(Semaphore::new(MAX_CONNECTIONS));
             let mut listeners = JoinSet::new();
@@ -94,14 +91,15 @@ impl Proxy {
     async fn accept(self: Arc<Self>, listener: UnixListener, permits: Arc<Semaphore>) {
         let mut connections = JoinSet::new();
         loop {
-            let Ok((client, _)) = listener.accept().await else {
+            let Ok((entrypoint, _)) = listener.accept().await else {
                 tokio::time::sleep(ACCEPT_BACKOFF).await;
                 continue;
             };
             let (proxy, permit) = (Arc::clone(&self), Arc::clone(&permits).acquire_owned().await);
             while connections.try_join_next().is_some() {}
             connections.spawn(async move {
-                proxy.serve_connection(client).await;
+                // An error only concerns the client, which sees a reset connection.
+                let _ = proxy.serve_handover(entrypoint).await;
                 drop(permit);
             });
         }
@@ -117,10 +115,21 @@ impl Proxy {
             Ok((route, verdict)) => (Ok(route), verdict),
             Err(reason) => (Err(Rejection::refused(&reason)), Verdict::Refused(reason)),
         };
+        self.record(destination, verdict);
+        route
+    }
+
+    /// Records a destination as refused if the machine's proxy has not let it pass.
+    pub(crate) fn record_rejection(&self, destination: &Destination, rejection: &Rejection) {
+        if rejection.is_of_machine_proxy {
+            self.record(destination, Verdict::Refused(rejection.message.clone()));
+        }
+    }
+
+    fn record(&self, destination: &Destination, verdict: Verdict) {
         let mut log = self.log();
         if log.add(destination.to_entry(), verdict) {
             (self.save_log)(&log);
         }
-        route
     }
 }

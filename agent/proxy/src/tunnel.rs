@@ -6,20 +6,20 @@ use http_body_util::Empty;
 use hyper::body::Bytes;
 use hyper::client::conn::http1;
 use hyper::header::{HOST, PROXY_AUTHORIZATION};
-use hyper::upgrade::{OnUpgrade, Upgraded};
+use hyper::upgrade::Upgraded;
 use hyper::{Method, Request};
 use hyper_util::rt::TokioIo;
 use tenon_hosts::Destination;
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, copy_bidirectional_with_sizes};
-use tokio::net::{TcpStream, UnixStream};
+use tokio::io::{AsyncWriteExt as _, copy_bidirectional_with_sizes};
 
 use crate::connection::MAX_BUFFER_BYTES;
 use crate::rejection::Rejection;
 use crate::route::Upstream;
+use crate::socket::Socket;
 
 /// An open connection to a destination.
 pub(crate) struct Tunnel {
-    server: TcpStream,
+    server: Socket,
     /// The bytes of the server that have arrived together with the response of the machine's proxy.
     early_bytes: Bytes,
 }
@@ -30,9 +30,9 @@ impl Tunnel {
         if !upstream.is_proxy {
             return Ok(Tunnel { server: upstream.stream, early_bytes: Bytes::new() });
         }
-        Tunnel::request(upstream, to).await.map_err(|error| {
-            Rejection::unreachable(format!("the machine's proxy has opened no tunnel: {error}"))
-        })
+        Tunnel::request(upstream, to)
+            .await
+            .map_err(|error| Rejection::of_machine_proxy(&format!("has opened no tunnel: {error}")))
     }
 
     async fn request(upstream: Upstream, to: &Destination) -> io::Result<Tunnel> {
@@ -63,25 +63,19 @@ impl Tunnel {
         Ok(Tunnel { server, early_bytes })
     }
 
-    /// Transfers bytes in both directions, until both have ended or one fails.
-    pub async fn run(mut self, client: OnUpgrade) -> io::Result<()> {
-        let upgraded = client.await.map_err(io::Error::other)?;
-        let (mut client, early_request): (UnixStream, _) = take_stream(upgraded)?;
-        tokio::try_join!(
-            self.server.write_all(&early_request),
-            client.write_all(&self.early_bytes)
-        )?;
+    /// Transfers bytes in both directions, until both have ended or one fails. `early_request` has the
+    /// bytes that were already read from the client.
+    pub async fn run(self, mut client: Socket, early_request: Bytes) -> io::Result<()> {
+        let mut server = self.server;
+        tokio::try_join!(server.write_all(&early_request), client.write_all(&self.early_bytes))?;
         drop((early_request, self.early_bytes));
         let size = MAX_BUFFER_BYTES;
-        copy_bidirectional_with_sizes(&mut client, &mut self.server, size, size).await.map(drop)
+        copy_bidirectional_with_sizes(&mut client, &mut server, size, size).await.map(drop)
     }
 }
 
 /// Returns the socket of an upgraded connection, and the bytes that were already read from it.
-fn take_stream<S>(upgraded: Upgraded) -> io::Result<(S, Bytes)>
-where
-    S: AsyncRead + AsyncWrite + Unpin + 'static,
-{
-    let parts = upgraded.downcast::<TokioIo<S>>().map_err(|_| io::ErrorKind::Unsupported)?;
+pub(crate) fn take_stream(upgraded: Upgraded) -> io::Result<(Socket, Bytes)> {
+    let parts = upgraded.downcast::<TokioIo<Socket>>().map_err(|_| io::ErrorKind::Unsupported)?;
     Ok((parts.io.into_inner(), parts.read_buf))
 }

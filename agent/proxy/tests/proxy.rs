@@ -2,13 +2,16 @@
 
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
-use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::io::{BufRead as _, BufReader, ErrorKind, IoSlice, Read as _, Write as _};
+use std::mem::MaybeUninit;
 use std::net::{Shutdown, TcpListener, TcpStream};
+use std::os::fd::{AsFd as _, BorrowedFd};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
+use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
 use tempfile::TempDir;
 use tenon_hosts::{HostLimit, ListSource};
 use tenon_proxy::{HostLog, MAX_CONNECTIONS, Proxy, ProxyThread, Settings, Verdict};
@@ -34,9 +37,25 @@ impl Task {
         Task { thread: Some(Arc::clone(&proxy).start(vec![socket]).unwrap()), proxy, dir }
     }
 
-    fn send(&self, request: &str) -> UnixStream {
-        let mut client = UnixStream::connect(self.dir.path().join("socket")).unwrap();
+    fn hand_over(&self, connection: BorrowedFd<'_>, line: &str) {
+        let agent = UnixStream::connect(self.dir.path().join("socket")).unwrap();
+        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+        let (descriptors, mut control) = ([connection], SendAncillaryBuffer::new(&mut space));
+        assert!(control.push(SendAncillaryMessage::ScmRights(&descriptors)));
+        sendmsg(agent, &[IoSlice::new(line.as_bytes())], &mut control, SendFlags::empty()).unwrap();
+    }
+
+    /// Connects to the named port for `server`, or to the port of the proxy if it is empty.
+    fn connect(&self, server: &str) -> TcpStream {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         client.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+        self.hand_over(listener.accept().unwrap().0.as_fd(), &format!("{server}\n"));
+        client
+    }
+
+    fn send(&self, request: &str) -> TcpStream {
+        let mut client = self.connect("");
         // The proxy may refuse the request before its end.
         let _ = client.write_all(request.as_bytes());
         client
@@ -67,6 +86,44 @@ fn read_head(client: &TcpStream) -> String {
 fn echo_head(mut client: TcpStream) {
     let head = read_head(&client);
     write!(client, "HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n{head}").unwrap();
+}
+
+fn is_reset(mut client: TcpStream) -> bool {
+    let read = client.read_to_end(&mut Vec::new());
+    read.is_err_and(|error| error.kind() == ErrorKind::ConnectionReset)
+}
+
+#[test]
+fn a_broken_transfer_does_not_look_complete() {
+    let server = serve(|mut client| {
+        read_head(&client);
+        write!(client, "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n9\r\npart").unwrap();
+        rustix::net::sockopt::set_socket_linger(&client, Some(Duration::ZERO)).unwrap();
+    });
+    let task = Task::start(&server, None);
+    assert!(is_reset(task.send(&format!("CONNECT {server} HTTP/1.1\r\n\r\nGET\r\n\r\n"))));
+    let mut named = task.connect(&server);
+    named.write_all(b"GET\r\n\r\n").unwrap();
+    assert!(is_reset(named));
+    assert!(is_reset(task.connect("evil.test:22")));
+
+    let server = serve(|mut client| {
+        read_head(&client);
+        write!(client, "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n9\r\npart").unwrap();
+    });
+    let task = Task::start(&server, None);
+    assert!(is_reset(task.send(&format!("GET http://{server}/ HTTP/1.0\r\n\r\n"))));
+}
+
+#[test]
+fn only_a_tcp_connection_can_be_handed_over() {
+    let task = Task::start("none", None);
+    let (mut client, connection) = UnixStream::pair().unwrap();
+    client.write_all(b"CONNECT a.test:443 HTTP/1.1\r\n\r\n").unwrap();
+    task.hand_over(connection.as_fd(), "\n");
+    drop(connection);
+    assert_eq!(client.read(&mut [0]).unwrap_or_default(), 0);
+    assert_eq!(*task.proxy.log(), HostLog::default());
 }
 
 #[test]
@@ -129,6 +186,8 @@ fn an_error_page_of_the_machine_s_proxy_is_not_passed_on() {
         assert!(response.starts_with("HTTP/1.1 502") && response.contains("407"), "{response}");
         assert!(!response.contains("Basic"), "{response}");
     }
+    let verdict = task.proxy.log().hosts[1].verdict.clone();
+    assert!(matches!(&verdict, Verdict::Refused(reason) if reason.contains("407")), "{verdict:?}");
 }
 
 #[test]
@@ -145,7 +204,7 @@ fn connections_above_the_limit_wait_and_all_end_with_the_proxy() {
     let raised = rustix::process::Rlimit { current: limit.maximum, ..limit };
     rustix::process::setrlimit(rustix::process::Resource::Nofile, raised).unwrap();
     let mut task = Task::start("none", None);
-    let mut idle: Vec<UnixStream> = (0..MAX_CONNECTIONS).map(|_| task.send("GET")).collect();
+    let mut idle: Vec<TcpStream> = (0..MAX_CONNECTIONS).map(|_| task.send("GET")).collect();
     let mut waiting = task.send("CONNECT a.test:443 HTTP/1.1\r\n\r\n");
     waiting.set_read_timeout(Some(Duration::from_millis(200))).unwrap();
     waiting.read(&mut [0]).unwrap_err();
@@ -155,5 +214,5 @@ fn connections_above_the_limit_wait_and_all_end_with_the_proxy() {
     assert_eq!(waiting.read(&mut [0]).unwrap(), 1);
 
     task.thread = None;
-    assert_eq!(idle[0].read(&mut [0]).unwrap(), 0);
+    assert!(is_reset(idle.remove(0)));
 }

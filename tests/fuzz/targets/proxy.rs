@@ -56,10 +56,11 @@ fn check_requests(bytes: &[u8]) {
     let requests = parts.join(allowed.as_bytes());
     RUNTIME.block_on(async {
         let (mut client, connection) = UnixStream::pair().expect("two sockets");
+        let connection = connection.into_std().expect("a socket").into();
         let (mut responses, mut to_proxy) = client.split();
         let send = async { (to_proxy.write_all(&requests).await, to_proxy.shutdown().await) };
         let receive = async { copy(&mut responses, &mut sink()).await };
-        let _ = tokio::join!(proxy.serve_connection(connection), send, receive);
+        let _ = tokio::join!(proxy.serve_requests(connection, None), send, receive);
     });
     for host in &proxy.log().hosts {
         assert!(host.entry.bytes().all(|byte| byte.is_ascii_graphic()), "{host:?}");

@@ -5,16 +5,19 @@
 use std::fs::File;
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
+use std::time::Duration;
 
 use tenon_entrypoint::Sandbox;
 
 use super::namespaces;
-use crate::connection_threads;
 
 /// The maximum number of connections that are forwarded to one port at the same time. Further
 /// connections wait.
 const MAX_CONNECTIONS: usize = 128;
+/// The delay after an error of `accept`, such as a lack of file descriptors.
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Listens on the ports in the network namespace at `namespace_path`, and forwards their
 /// connections in the background. This process must be in the network of the machine.
@@ -33,13 +36,30 @@ pub fn forward(ports: &[u16], namespace_path: &str) -> io::Result<()> {
         listening.join().map_err(|_| io::Error::other("the thread has failed"))?
     })?;
     for (listener, &port) in listeners.into_iter().zip(ports) {
-        thread::Builder::new().spawn(move || {
-            connection_threads::serve(&listener, MAX_CONNECTIONS, move |client| {
-                relay(&client, port)
-            });
-        })?;
+        thread::Builder::new().spawn(move || serve(&listener, port))?;
     }
     Ok(())
+}
+
+fn serve(listener: &TcpListener, port: u16) {
+    // The channel holds one message for each open connection, so `send` blocks at the limit.
+    let (reserve, reserved) = std::sync::mpsc::sync_channel(MAX_CONNECTIONS);
+    let reserved = Arc::new(Mutex::new(reserved));
+    let release = move || reserved.lock().unwrap_or_else(PoisonError::into_inner).recv();
+    while reserve.send(()).is_ok() {
+        let started = listener.accept().and_then(|(client, _)| {
+            let release = release.clone();
+            thread::Builder::new().spawn(move || {
+                // After an error, the client sees a closed connection.
+                let _ = relay(&client, port);
+                release()
+            })
+        });
+        if started.is_err() {
+            let _ = release();
+            crate::sys::sleep(ACCEPT_BACKOFF);
+        }
+    }
 }
 
 fn relay(client: &TcpStream, port: u16) -> io::Result<()> {

@@ -10,6 +10,7 @@ mod certificates;
 mod command;
 mod credentials;
 mod gate;
+mod handover;
 mod json;
 mod native_output;
 mod outcome;

@@ -8,27 +8,19 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::io::{self, Read, Write};
-use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
+use std::io;
+use std::net::{Ipv4Addr, TcpListener};
 use std::os::fd::AsRawFd as _;
-use std::os::unix::net::UnixStream;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tenon_entrypoint::{NamedPort, ProxyEndpoint};
 
-use crate::{connection_threads, sys};
+use super::handover;
+use crate::sys;
 
-/// The number of connections to one port that are relayed at the same time. Further ones wait.
-const MAX_CONNECTIONS: usize = 512;
-/// The size of the buffer for each direction of a connection.
-const BUFFER_BYTES: usize = 64 << 10;
-/// The maximum size of the proxy's response to the request for a tunnel.
-const MAX_RESPONSE_BYTES: usize = 4 << 10;
-/// Maximum time for which a connection waits while the agent restarts.
-const AGENT_TIMEOUT: Duration = Duration::from_secs(120);
-/// The interval between attempts to reach the agent, or to take over a named port.
+/// The interval between attempts to take over a named port.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 const PROXY_VARIABLES: [&str; 4] = ["HTTP_PROXY", "HTTPS_PROXY", "http_proxy", "https_proxy"];
@@ -63,9 +55,7 @@ impl ProxyRelay {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         set_variables(env, &format!("http://{}", listener.local_addr()?), &endpoint.no_proxy);
         let socket = endpoint.socket.clone();
-        let relay_to_proxy = move |client: TcpStream| relay(&client, &connect_to_agent(&socket)?);
-        thread::Builder::new()
-            .spawn(move || connection_threads::serve(&listener, MAX_CONNECTIONS, relay_to_proxy))?;
+        thread::Builder::new().spawn(move || handover::serve(&listener, &socket, "\n"))?;
         let listeners = Mutex::new(Some(Vec::new()));
         let ports = Arc::new(NamedPorts { socket: endpoint.socket.clone(), listeners });
         let mut missing = endpoint.named_ports.clone();
@@ -108,12 +98,9 @@ impl NamedPorts {
 
     fn take(&self, port: &NamedPort) -> io::Result<Arc<TcpListener>> {
         let listener = Arc::new(TcpListener::bind((port.address, port.port))?);
-        let (socket, server) = (self.socket.clone(), format!("{}:{}", port.host, port.port));
-        let relay_to_server =
-            move |client: TcpStream| relay(&client, &open_tunnel(&socket, &server)?);
+        let (socket, line) = (self.socket.clone(), format!("{}:{}\n", port.host, port.port));
         let served = Arc::clone(&listener);
-        thread::Builder::new()
-            .spawn(move || connection_threads::serve(&served, MAX_CONNECTIONS, relay_to_server))?;
+        thread::Builder::new().spawn(move || handover::serve(&served, &socket, &line))?;
         Ok(listener)
     }
 }
@@ -124,65 +111,4 @@ fn set_variables(env: &mut BTreeMap<OsString, OsString>, url: &str, no_proxy: &s
     env.extend(["NO_PROXY", "no_proxy"].map(|name| (name.into(), no_proxy.into())));
     // Without this variable, `fetch` in Node.js ignores the others.
     env.entry("NODE_USE_ENV_PROXY".into()).or_insert_with(|| "1".into());
-}
-
-fn connect_to_agent(socket: &str) -> io::Result<UnixStream> {
-    let deadline = Instant::now() + AGENT_TIMEOUT;
-    loop {
-        match UnixStream::connect(socket) {
-            Err(error)
-                if error.kind() == io::ErrorKind::ConnectionRefused
-                    && Instant::now() < deadline =>
-            {
-                sys::sleep(RETRY_INTERVAL);
-            }
-            connected => return connected,
-        }
-    }
-}
-
-fn open_tunnel(socket: &str, server: &str) -> io::Result<UnixStream> {
-    let mut agent = connect_to_agent(socket)?;
-    agent.write_all(format!("CONNECT {server} HTTP/1.1\r\nHost: {server}\r\n\r\n").as_bytes())?;
-    // Single bytes are read, because the data after the headers belongs to the tunnel.
-    let mut response = Vec::new();
-    while !response.ends_with(b"\r\n\r\n") && response.len() < MAX_RESPONSE_BYTES {
-        let mut byte = [0];
-        agent.read_exact(&mut byte)?;
-        response.extend(byte);
-    }
-    if !response.starts_with(b"HTTP/1.1 200 ") {
-        return Err(io::ErrorKind::ConnectionRefused.into());
-    }
-    Ok(agent)
-}
-
-fn relay(client: &TcpStream, agent: &UnixStream) -> io::Result<()> {
-    client.set_nodelay(true)?;
-    // `shutdown` only fails if the connection is already closed.
-    thread::scope(|scope| {
-        thread::Builder::new().spawn_scoped(scope, || {
-            if copy(client, agent).is_err() {
-                // Unread data would reset the connection before the client has read a refusal.
-                let _ = io::copy(&mut &*client, &mut io::sink());
-            }
-            let _ = agent.shutdown(Shutdown::Write);
-        })?;
-        if copy(agent, client).is_err() {
-            let _ = agent.shutdown(Shutdown::Both);
-        }
-        client.shutdown(Shutdown::Write)
-    })
-}
-
-fn copy(from: impl Read, mut to: impl Write) -> io::Result<()> {
-    let (mut from, mut buffer) = (from, vec![0; BUFFER_BYTES]);
-    loop {
-        match from.read(&mut buffer) {
-            Ok(0) => return Ok(()),
-            Ok(length) => to.write_all(&buffer[..length])?,
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) => return Err(error),
-        }
-    }
 }
