@@ -23,7 +23,7 @@ pub enum Network {
     /// The container has its own network namespace, which is connected to this network of the daemon.
     /// The other containers of the attempt can join it. It also provides the host name and the hosts
     /// file.
-    Own(String),
+    Own { mode: String, dns_options: Vec<String> },
     /// Like `Own`, but with nothing except a loopback interface.
     Disconnected,
     /// The container joins the network of the container with this name.
@@ -183,13 +183,13 @@ fn base(
     labels: HashMap<String, String>,
     entrypoint: &[&str],
 ) -> ContainerCreateBody {
-    let has_dns = matches!(network, Network::Own(_));
+    let has_dns = matches!(network, Network::Own { .. });
     let is_disconnected = *network == Network::Disconnected;
     let is_owner = has_dns || is_disconnected;
     let host = HostConfig {
         log_config: Some(error_output::log_config()),
         network_mode: Some(match network {
-            Network::Own(name) => name.clone(),
+            Network::Own { mode, .. } => mode.clone(),
             Network::Disconnected => "none".to_owned(),
             Network::Join(owner) => format!("container:{owner}"),
             Network::Host => "host".to_owned(),
@@ -199,7 +199,10 @@ fn base(
         extra_hosts: is_owner.then(|| extra_hosts(pod)),
         dns: unless_empty(has_dns, &pod.dns.nameservers),
         dns_search: unless_empty(has_dns, &pod.dns.searches),
-        dns_options: unless_empty(has_dns, &pod.dns.options),
+        dns_options: match network {
+            Network::Own { dns_options, .. } => unless_empty(true, dns_options),
+            _ => None,
+        },
         // Unlike Docker, Podman would not let every user listen on a named port such as 22.
         sysctls: is_disconnected.then(|| {
             HashMap::from([("net.ipv4.ip_unprivileged_port_start".to_owned(), "0".to_owned())])

@@ -12,6 +12,7 @@ mod attempt;
 pub mod codes;
 mod confinement;
 mod create;
+mod dns;
 #[allow(clippy::disallowed_methods, reason = "only examines files of the machine")]
 pub mod doctor;
 pub mod endpoint;

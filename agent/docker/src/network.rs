@@ -9,7 +9,7 @@ use std::collections::HashMap;
 
 use bollard::Docker;
 use bollard::errors::Error;
-use bollard::models::NetworkCreateRequest;
+use bollard::models::{Ipam, IpamConfig, NetworkCreateRequest, SystemInfo};
 use bollard::query_parameters::{InspectNetworkOptions, ListNetworksOptionsBuilder};
 use tenon_task::policy::AddressRange;
 
@@ -21,6 +21,12 @@ const SHARED_NETWORK: &str = "tenon";
 const DEFAULT_BRIDGE: &str = "bridge";
 /// The network mode that selects the default network.
 pub const DEFAULT_MODE: &str = "default";
+
+/// The addresses of the shared network if the daemon's usual ranges may be in use. It is small, so
+/// that it is unlikely to hide other machines.
+const SMALL_SUBNET: &str = "10.214.0.0/22";
+/// The path of Podman's own operation for creating a network.
+const PODMAN_CREATE_PATH: &str = "/v4.0.0/libpod/networks/create";
 
 /// The option that lets the containers of a network reach each other.
 const ICC_OPTION: &str = "com.docker.network.bridge.enable_icc";
@@ -39,18 +45,31 @@ fn isolates_containers(options: Option<&Options>) -> bool {
 
 /// Returns the network mode for the tasks of a Docker daemon, and creates the shared network if it
 /// is missing. The error says why tasks cannot be isolated.
-pub async fn ensure_shared(docker: &Docker) -> Result<String, String> {
+pub async fn ensure_shared(docker: &Docker, machine: &SystemInfo) -> Result<String, String> {
     let failed = |error: Error| error::error_message(&error);
-    if let Some(id) = find_shared(docker).await? {
-        return Ok(id);
-    }
-    let bridge = match docker.inspect_network(DEFAULT_BRIDGE, None::<InspectNetworkOptions>).await {
+    let inspected = docker.inspect_network(DEFAULT_BRIDGE, None::<InspectNetworkOptions>);
+    let (bridge, shared) = tokio::join!(inspected, find_shared(docker));
+    let bridge = match bridge {
         Ok(bridge) if !isolates_containers(bridge.options.as_ref()) => bridge,
         // The daemon's owner has already isolated all containers, or has given them no network.
         Ok(_) => return Ok(DEFAULT_MODE.to_owned()),
         Err(error) if error::http_status(&error) == Some(404) => return Ok(DEFAULT_MODE.to_owned()),
         Err(error) => return Err(failed(error)),
     };
+    if let Some(id) = shared? {
+        return Ok(id);
+    }
+    let subnets = bridge.ipam.and_then(|ipam| ipam.config).into_iter().flatten();
+    let has_usual_subnet = subnets.filter_map(|it| it.subnet).any(|it| is_usual_subnet(&it));
+    let has_pools = machine.default_address_pools.as_ref().is_some_and(|pools| !pools.is_empty());
+    // An owner who has moved the default bridge probably uses Docker's ranges for something else.
+    let ipam = (!has_usual_subnet && !has_pools).then(|| Ipam {
+        config: Some(vec![IpamConfig {
+            subnet: Some(SMALL_SUBNET.to_owned()),
+            ..IpamConfig::default()
+        }]),
+        ..Ipam::default()
+    });
     let mut options = bridge.options.unwrap_or_default();
     options.retain(|name, _| INHERITED_OPTIONS.contains(&name.as_str()));
     options.insert(ICC_OPTION.to_owned(), "false".to_owned());
@@ -58,6 +77,7 @@ pub async fn ensure_shared(docker: &Docker) -> Result<String, String> {
         name: SHARED_NETWORK.to_owned(),
         options: Some(options.clone()),
         enable_ipv6,
+        ipam: ipam.clone(),
         ..NetworkCreateRequest::default()
     };
     let mut created = docker.create_network(request(bridge.enable_ipv6)).await;
@@ -74,6 +94,11 @@ pub async fn ensure_shared(docker: &Docker) -> Result<String, String> {
         (Some(id), _) => Ok(id),
         (None, created) => created.map(|created| created.id).map_err(failed),
     }
+}
+
+/// Returns whether a subnet is one that Docker chooses by itself.
+fn is_usual_subnet(subnet: &str) -> bool {
+    subnet.starts_with("172.") && subnet.ends_with(".0.0/16")
 }
 
 /// Returns the ID of the oldest network with the name of the shared one.
@@ -99,8 +124,21 @@ pub async fn create_own(docker: &Docker, name: &str, labels: Options) -> Result<
         options: Some(HashMap::from([("isolate".to_owned(), "true".to_owned())])),
         ..NetworkCreateRequest::default()
     };
-    let created = docker.create_network(request).await;
-    created.map(|_| name.to_owned()).map_err(|error| error::error_message(&error))
+    // Docker's operation would add a DNS server, which fails if the machine has one on all addresses,
+    // or a firewall for incoming packets. Podman's own accepts the same request.
+    let podman = docker.clone().with_request_modifier(|mut request| {
+        let mut parts = request.uri().clone().into_parts();
+        parts.path_and_query = PODMAN_CREATE_PATH.parse().ok();
+        if let Ok(uri) = parts.try_into() {
+            *request.uri_mut() = uri;
+        }
+        request
+    });
+    match podman.create_network(request).await {
+        // The successful response has other keys than Docker's.
+        Ok(_) | Err(Error::JsonDataError { .. }) => Ok(name.to_owned()),
+        Err(error) => Err(error::error_message(&error)),
+    }
 }
 
 /// Removes the networks of attempts that have a label, and whose owner matches a predicate. Returns

@@ -4,7 +4,12 @@ use tenon_task::pod::PodPlan;
 
 use super::{DockerContainers, OWN_NETWORK};
 use crate::create::Network;
+use crate::dns;
 use crate::network::{self, DEFAULT_MODE};
+use crate::user_mapping::UserMapping;
+
+/// The setting without which the firewall rules of Docker do not see traffic between containers.
+const BRIDGE_FILTER: &str = "/proc/sys/net/bridge/bridge-nf-call-iptables";
 
 impl DockerContainers<'_> {
     /// Returns the network for the container that owns the attempt's network namespace, and creates
@@ -20,29 +25,52 @@ impl DockerContainers<'_> {
             return Network::Disconnected;
         }
         let backend = self.backend;
+        let unchanged_dns = |mode: &str| Network::Own {
+            mode: mode.to_owned(),
+            dns_options: plan.dns.options.clone(),
+        };
         // Such a task can enter any network. It may need the containers that it starts on the default
         // one, or DNS servers that its nested containers can reach.
         if plan.controls_engine {
-            return Network::Own(DEFAULT_MODE.to_owned());
+            return unchanged_dns(DEFAULT_MODE);
         }
         let isolated = if backend.is_podman {
             let name = self.unshared_name(OWN_NETWORK);
             network::create_own(&backend.docker, &name, self.labels(OWN_NETWORK)).await
         } else {
             let _lock = backend.network_lock.lock().await;
-            network::ensure_shared(&backend.docker).await
+            network::ensure_shared(&backend.docker, &backend.machine).await
         };
         match isolated {
-            Ok(mode) => Network::Own(mode),
+            Ok(mode) if backend.is_podman || mode == DEFAULT_MODE => unchanged_dns(&mode),
+            Ok(mode) => {
+                let is_rootless = backend.user_mapping == UserMapping::Rootless;
+                if !is_rootless && self.read_machine_file(BRIDGE_FILTER).trim() == "0" {
+                    self.warn_about_other_tasks(&format!("{BRIDGE_FILTER} is 0")).await;
+                }
+                let resolv_conf = self.read_machine_file("/etc/resolv.conf");
+                Network::Own { mode, dns_options: dns::select_options(&plan.dns, &resolv_conf) }
+            }
             Err(reason) => {
-                let warning = format!(
-                    "warning: other tasks can reach the ports of this task, because Tenon cannot \
-                     give it an isolated network: {reason}"
-                );
-                self.attempt.sink.note(&warning).await;
-                Network::Own(DEFAULT_MODE.to_owned())
+                self.warn_about_other_tasks(&reason).await;
+                unchanged_dns(DEFAULT_MODE)
             }
         }
+    }
+
+    /// Returns a file of the daemon's machine. It is empty if that is another machine.
+    #[expect(clippy::disallowed_methods, reason = "files of the machine")]
+    fn read_machine_file(&self, path: &str) -> String {
+        let is_local = self.backend.remote_files.is_none();
+        is_local.then(|| std::fs::read_to_string(path).ok()).flatten().unwrap_or_default()
+    }
+
+    async fn warn_about_other_tasks(&self, reason: &str) {
+        let warning = format!(
+            "warning: other tasks can reach the ports of this task, because Tenon cannot give it an \
+             isolated network: {reason}"
+        );
+        self.attempt.sink.note(&warning).await;
     }
 
     /// Removes the attempt's own network, if it has one. Its containers must have been removed.
