@@ -54,6 +54,8 @@ pub async fn open_backend_or(
     default: detect::BackendChoice,
     config: &BackendConfig<'_>,
 ) -> Result<Arc<dyn Backend>, Failure> {
+    // The proxy of a task needs two descriptors for each connection.
+    crate::machine::raise_open_file_limit();
     let options = BackendOptions {
         data_dir: config.data_dir.clone(),
         images_dir: Some(images_dir(&config.data_dir, &config.owner)),
