@@ -361,6 +361,9 @@ impl Submission {
         let earlier = self.rerun.as_ref().filter(|_| self.has_generation_15_limits());
         let rerun = Rerun { first: earlier.map(Rerun::first_run), ..rerun };
         let mut new = Submission { run_id, rerun: Some(rerun), ..self.clone() };
+        // A rerun gets the current lists of the operators, and obeys the pipeline's own.
+        new.host_limits.lists.clear();
+        new.host_limits.is_recording = false;
         if let Some(context) = &mut new.context {
             context.parent = None;
             // The causes of the earlier warnings, such as a missing Secret, may be gone.

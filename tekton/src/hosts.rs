@@ -50,11 +50,17 @@ impl Pod {
             ListSource::Secret(name) => has_secret_values || self.passes_secret(name),
             _ => true,
         };
-        HostLimits {
-            lists: of_run.lists.iter().filter(applies).cloned().collect(),
-            forge: if self.only_clones() { of_run.forge.clone() } else { HostList::default() },
-            is_recording: of_run.is_recording,
+        let lists: Vec<HostLimit> = of_run.lists.iter().filter(applies).cloned().collect();
+        let mut forge = if self.only_clones() { of_run.forge.clone() } else { HostList::default() };
+        for list in &lists {
+            // The author of a task that clones can still choose what it sends to the forge.
+            if let ListSource::Secret(name) = &list.source
+                && (has_secret_values || self.names_secret(name) || self.can_configure_git())
+            {
+                forge = forge.intersect(&list.hosts);
+            }
         }
+        HostLimits { lists, forge, is_recording: of_run.is_recording }
     }
 
     /// Adds the list in the Pod's annotation to its other limits.
@@ -126,5 +132,21 @@ mod tests {
         assert!(!reaches_forge(json!({"steps": [clone, {"image": "busybox"}]})));
         assert!(!reaches_forge(json!({"steps": [clone], "sidecars": [{}]})));
         assert!(!reaches_forge(json!({"steps": [{"image": NATIVE_IMAGE, "command": ["sh"]}]})));
+    }
+
+    #[test]
+    fn a_clone_cannot_send_a_tied_secret_to_the_forge() {
+        let reaches_forge = |env: Value, has_secret_values| {
+            let command = [NATIVE_PROGRAM, "native-step", "git-clone"];
+            let clone = json!({"image": NATIVE_IMAGE, "command": command, "env": env});
+            let pod = json!({"steps": [clone], "credentialSecrets": ["key"]});
+            !select(pod, has_secret_values).forge.is_empty()
+        };
+        let url = json!([{"name": "param:url", "value": "https://git.test/a"}]);
+        assert!(reaches_forge(url.clone(), false));
+        assert!(!reaches_forge(url, true));
+        let from_secret = json!({"secretKeyRef": {"name": "key"}});
+        assert!(!reaches_forge(json!([{"name": "param:url", "valueFrom": from_secret}]), false));
+        assert!(!reaches_forge(json!([{"name": "GIT_SSH_COMMAND", "value": "sh"}]), false));
     }
 }

@@ -128,6 +128,7 @@ pub fn prepare(
     let mut prepared = prepared.ok_or_else(|| "the task contains no run".to_owned())?;
     prepared.materials.limited.clone_from(&materials.limited);
     prepared.submission.host_limits.forge.clone_from(&parent.host_limits.forge);
+    prepared.submission.host_limits.lists.clone_from(&parent.host_limits.lists);
     let task = annotation(PARENT_TASK);
     prepared.submission.context = Some(Box::new(RunContext {
         commit: parent.context.as_ref().and_then(|context| context.commit.clone()),

@@ -6,7 +6,7 @@
 use serde::{Deserialize, Serialize};
 use tenon_engine::VerifiedOrigin;
 use tenon_fault::{Fault, Result, codes};
-use tenon_intake::PreparedRun;
+use tenon_intake::{PreparedRun, RunMaterials};
 use tenon_replica::command::HOST_LISTS;
 use tenon_replica::replica::ObjectKey;
 use tenon_service::blocking;
@@ -50,7 +50,7 @@ impl ListTarget {
 }
 
 /// Returns the targets of all lists that can apply to a run.
-fn find_targets(run: &PreparedRun, origin: &VerifiedOrigin) -> Vec<ListTarget> {
+fn find_targets(materials: &RunMaterials, origin: &VerifiedOrigin) -> Vec<ListTarget> {
     let target = |namespace: &str, repository: &str, source| ListTarget {
         namespace: namespace.to_owned(),
         repository: repository.to_owned(),
@@ -61,7 +61,6 @@ fn find_targets(run: &PreparedRun, origin: &VerifiedOrigin) -> Vec<ListTarget> {
     if origin.from_fork {
         targets.extend([namespace, ""].map(|namespace| target(namespace, "", ListSource::Forks)));
     }
-    let materials = &run.materials;
     let is_withheld =
         |name: &str| materials.limited.get(name).is_some_and(|it| it.secret.is_none());
     for name in materials.secrets.keys().filter(|name| !is_withheld(name)) {
@@ -91,16 +90,16 @@ impl Handle {
         Ok(())
     }
 
-    /// Gives a run the current lists of the operators, instead of those of the run that it repeats.
-    /// Fails if the cluster cannot enforce all lists of the run.
+    /// Adds the current lists of the operators to a new run. Fails if the cluster cannot enforce all
+    /// lists of the run.
     pub(crate) async fn add_host_lists(
         &self,
         run: &mut PreparedRun,
         origin: &VerifiedOrigin,
     ) -> Result<()> {
-        let (handle, targets) = (self.clone(), find_targets(run, origin));
+        let (handle, targets) = (self.clone(), find_targets(&run.materials, origin));
         let submission = &mut run.submission;
-        submission.host_limits.lists = blocking(move || handle.read_host_lists(&targets)).await?;
+        submission.host_limits.add_lists(blocking(move || handle.read_host_lists(&targets)).await?);
         if submission.generation() < Some(HOST_LISTS) {
             if submission.limits_hosts() {
                 return Err(old_member_error());
@@ -114,6 +113,29 @@ impl Handle {
                 .hint("use another backend; `tenon hosts list` shows the lists"));
         }
         Ok(())
+    }
+
+    /// Returns the current lists for a run that already exists. Blocks the thread.
+    pub(crate) fn read_lists_of_run(
+        &self,
+        materials: &RunMaterials,
+        origin: &VerifiedOrigin,
+    ) -> Result<Vec<HostLimit>> {
+        self.read_host_lists(&find_targets(materials, origin))
+    }
+
+    /// Returns the lists to which these Secrets of a namespace are tied. Blocks the thread.
+    pub(crate) fn read_lists_of_secrets(
+        &self,
+        namespace: &str,
+        names: &[String],
+    ) -> Result<Vec<HostLimit>> {
+        let target = |name: &String| ListTarget {
+            namespace: namespace.to_owned(),
+            repository: String::new(),
+            source: ListSource::Secret(name.clone()),
+        };
+        self.read_host_lists(&names.iter().map(target).collect::<Vec<_>>())
     }
 
     /// Returns those of the lists that exist. Blocks the thread.

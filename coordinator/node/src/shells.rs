@@ -44,8 +44,10 @@ impl Handle {
         if member.standing.raft().role != Role::Leader {
             return Err(self.not_leader());
         }
-        let (submission, materials, record) = self.submission(run)?;
+        let (mut submission, materials, record) = self.submission(run)?;
         let origin = trusted_origin(&submission, &materials, &record);
+        // The run can be older than the list of a Secret that the shell gets.
+        submission.host_limits.add_lists(self.read_lists_of_run(&materials, &origin)?);
         let deny = |why: &str| {
             let message = format!("{why}, so only an operator can open this shell");
             Fault::new(codes::DENIED_REPOSITORY_SECRETS, message).hint(format!(

@@ -121,17 +121,15 @@ impl Api {
     /// protect nothing.
     async fn warn_about_missing_secret(&self, target: &ListTarget) -> Result<String> {
         let ListSource::Secret(name) = &target.source else { return Ok(String::new()) };
-        let owners = [target.repository.clone(), String::new()]
-            .map(|repository| SecretOwner { namespace: target.namespace.clone(), repository });
-        for owner in &owners {
-            let (node, key) = (self.node.clone(), owner.key(name));
-            if blocking(move || node.stored_object(&key)).await?.is_some() {
-                return Ok(String::new());
-            }
+        let (namespace, repository) = (target.namespace.clone(), target.repository.clone());
+        let owner = SecretOwner { namespace, repository };
+        let (node, key) = (self.node.clone(), owner.key(name));
+        if blocking(move || node.stored_object(&key)).await?.is_some() {
+            return Ok(String::new());
         }
         Ok(format!(
             "{} has no Secret {name}; the list applies to any Secret with this name that its runs get",
-            owners[0].describe()
+            owner.describe()
         ))
     }
 }

@@ -80,6 +80,12 @@ impl HostLimits {
         self.lists.iter().filter(|list| !self.is_recording || list.source != ListSource::Pipeline)
     }
 
+    /// Adds those of the lists that are new.
+    pub fn add_lists(&mut self, mut lists: Vec<HostLimit>) {
+        lists.retain(|list| !self.lists.contains(list));
+        self.lists.append(&mut lists);
+    }
+
     pub fn check(&self, destination: &Destination) -> Access<'_> {
         if self.forge.allows(destination) {
             return Access::Forge;

@@ -5,13 +5,14 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::net::Ipv6Addr;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 use url::Url;
 
 use crate::destination::normalise_host;
-use crate::pattern::{is_domain, split_port};
+use crate::pattern::{WEB_PORTS, is_domain, split_port};
 use crate::{Destination, HostPattern};
 
 /// The maximum number of entries in a list.
@@ -41,7 +42,16 @@ pub struct InvalidEntry {
 impl HostList {
     /// Returns the list with the servers of Git repositories. Local paths are skipped.
     pub fn from_git_urls<'a>(urls: impl IntoIterator<Item = &'a str>) -> HostList {
-        HostList(urls.into_iter().filter_map(find_git_server).collect())
+        let to_entry = |server: Destination| {
+            let port = Some(server.port()).filter(|port| !WEB_PORTS.contains(port));
+            HostPattern { name: server.host().to_owned(), port }
+        };
+        urls.into_iter().filter_map(find_git_server).map(to_entry).collect()
+    }
+
+    /// Returns whether the list allows the server of a web or Git URL.
+    pub fn allows_url(&self, url: &str) -> bool {
+        find_git_server(url).is_some_and(|server| self.allows(&server))
     }
 
     pub fn is_empty(&self) -> bool {
@@ -87,7 +97,7 @@ impl FromIterator<HostPattern> for HostList {
     }
 }
 
-fn find_git_server(url: &str) -> Option<HostPattern> {
+fn find_git_server(url: &str) -> Option<Destination> {
     let url = if url.contains("://") {
         Url::parse(url).ok()?
     } else {
@@ -95,12 +105,8 @@ fn find_git_server(url: &str) -> Option<HostPattern> {
         let (server, _) = url.split_once(':').filter(|(server, _)| !server.contains('/'))?;
         Url::parse(&format!("ssh://{server}")).ok()?
     };
-    let port = match url.scheme() {
-        "http" | "https" => url.port(),
-        "git" => url.port().or(Some(9418)),
-        _ => url.port().or(Some(22)),
-    };
-    Some(HostPattern { name: normalise_host(url.host_str()?)?, port })
+    let default_port = if url.scheme() == "git" { 9418 } else { 22 };
+    Destination::new(url.host_str()?, url.port_or_known_default().unwrap_or(default_port))
 }
 
 /// Returns the entries in the text of a list, each with its position in bytes.
@@ -120,6 +126,12 @@ fn parse_entry(entry: &str) -> Result<HostPattern, &'static str> {
     }
     if entry.contains("$(") {
         return Err("a list of hosts cannot contain variables");
+    }
+    if entry.contains('@') {
+        return Err("write only the host and its port, as in github.com:22");
+    }
+    if entry.parse::<Ipv6Addr>().is_ok() {
+        return Err("put an IPv6 address in brackets");
     }
     let (name, port) = split_port(entry);
     let parse_port = |port: &str| port.parse().ok().filter(|port| *port != 0);

@@ -57,6 +57,11 @@ impl Error {
         Error { again: Some(Duration::ZERO), ..Error::new(ErrorKind::Unreachable, message) }
     }
 
+    /// Creates an error for a request that the caller does not permit.
+    pub fn denied(message: impl AsRef<str>) -> Error {
+        Error::new(ErrorKind::Denied, message)
+    }
+
     pub(crate) fn invalid(message: impl AsRef<str>) -> Error {
         Error::new(ErrorKind::Invalid, message)
     }

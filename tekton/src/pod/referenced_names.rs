@@ -9,12 +9,18 @@ impl Pod {
     /// Returns the objects in the Pod's volumes, variables, credentials and image pull secrets.
     pub fn referenced_names(&self) -> ReferencedNames<'_> {
         let mut names = ReferencedNames::of_containers(self);
+        names.secrets.extend(self.credential_secrets.iter().map(String::as_str));
         names.secrets.extend(self.image_pull_secrets.iter().map(|secret| secret.name.as_str()));
         names
     }
 
     /// Returns whether a step or sidecar can read a Secret. Only the agent reads image pull secrets.
     pub fn passes_secret(&self, name: &str) -> bool {
+        self.names_secret(name) || self.credential_secrets.iter().any(|known| known == name)
+    }
+
+    /// Returns whether a variable or a volume has a Secret.
+    pub fn names_secret(&self, name: &str) -> bool {
         ReferencedNames::of_containers(self).secrets.contains(name)
     }
 }
@@ -38,7 +44,6 @@ impl<'a> ReferencedNames<'a> {
         for volume in &pod.volumes {
             names.add_volume(volume);
         }
-        names.secrets.extend(pod.credential_secrets.iter().map(String::as_str));
         names
     }
 

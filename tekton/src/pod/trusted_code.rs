@@ -1,6 +1,6 @@
 //! Recognises Pods in which the author of the task cannot run own code.
 
-use super::{NATIVE_IMAGE, NATIVE_PROGRAM, Pod};
+use super::{NATIVE_IMAGE, NATIVE_PROGRAM, NATIVE_SECRET, PARAM_PREFIX, Pod};
 use crate::v1::Step;
 
 impl Pod {
@@ -19,6 +19,17 @@ impl Pod {
             step.script.is_empty() && step.command == [NATIVE_PROGRAM, "native-step", "git-clone"]
         };
         self.runs_only_tenon() && self.steps.iter().all(is_clone)
+    }
+
+    /// Returns whether a step has a variable that is not Tenon's, and could make Git run a command.
+    pub fn can_configure_git(&self) -> bool {
+        let is_own = |name: &str| {
+            [PARAM_PREFIX, NATIVE_SECRET, "TENON_"].iter().any(|prefix| name.starts_with(prefix))
+        };
+        self.steps.iter().any(|step| {
+            let names = step.env.iter().map(|variable| variable.name.as_str());
+            !names.chain(step.env_from.iter().map(|source| source.prefix.as_str())).all(is_own)
+        })
     }
 }
 

@@ -5,7 +5,8 @@ use tenon_tests::fleet::Fleet;
 use tenon_tests::{Tenon, finish, process, wait_until};
 
 use super::internet::Internet;
-use super::{GET, LIST, count_requests, pipeline_run, step, task_end, with_list};
+use super::{GET, LIST, count_requests, pipeline_run, step, task_end, task_run, with_list};
+use crate::kubernetes_client::Client;
 use crate::repositories::reviews::push_to_fork;
 use crate::repositories::world::{FORK_TOKEN, World, runs};
 
@@ -74,6 +75,46 @@ fn only_tasks_that_get_a_secret_are_limited_to_its_hosts() {
     assert_eq!(hosts("build"), Value::Null);
     assert_eq!(hosts("publish"), json!({"contacted": ["a.test"], "refused": refused}));
     assert_eq!(hosts("later"), json!({"refused": refused}));
+}
+
+#[test]
+fn a_tied_secret_reaches_other_hosts_neither_from_an_older_run_nor_through_a_resolver() {
+    let internet = Internet::start();
+    let allowed = ["--allow-reference-host", "a.test", "--allow-reference-host", "evil.test"];
+    let fleet = Fleet::start_on(internet.connect(Tenon::containers()), 1, &allowed);
+    let secret = json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "release"}, "stringData": {"k": "marker-value"}});
+    let mut publish = step("true");
+    publish["envFrom"] = json!([{"secretRef": {"name": "release"}}]);
+    let yaml = format!("{secret}\n---\n{}", task_run(&json!({}), &json!({"steps": [publish]})));
+    let run = run_id(&task_end(&fleet.run(&yaml, &["-o", "json"]).expect(0)));
+    fleet.ask(&["hosts", "set", "--secret", "release", "a.test"]).expect(0);
+
+    let (servers, script) = (fleet.servers(), format!("{GET}; get a.test; get evil.test"));
+    let shell = ["shell", &run, "--server", &servers, "--", "sh", "-c", &script];
+    assert_eq!(fleet.tenon.tenon(&shell).expect(0).stdout, "hello from a.test\nrefused\n");
+
+    let fetch_from = |host: &str| {
+        let params = [
+            ("url", &*format!("http://{host}/task.yaml")),
+            ("http-username", "ci"),
+            ("http-password-secret", "release"),
+            ("http-password-secret-key", "k"),
+        ]
+        .map(|(name, value)| json!({"name": name, "value": value}));
+        let spec = json!({"taskRef": {"resolver": "http", "params": params}});
+        let run = json!({"apiVersion": "tekton.dev/v1", "kind": "TaskRun", "metadata": {"generateName": "t-"}, "spec": spec});
+        let body = json!({"manifest": format!("{secret}\n---\n{run}")}).to_string();
+        let client = Client::new(&fleet.coordinators[0].url);
+        let created = client.ask("POST", "/v1/runs", "Content-Type: application/json\r\n", &body);
+        let id = created.json()["run"]["id"].take();
+        let read = || client.get(&format!("/v1/runs/{}", id.as_str().unwrap()));
+        wait_until("the end of the run", || read()["endedAt"].is_string());
+        read()["message"].to_string()
+    };
+    let refused = fetch_from("evil.test");
+    assert!(refused.contains("not in the operator's list for the Secret release"), "{refused}");
+    fetch_from("a.test");
+    assert_eq!(["a.test", "evil.test"].map(|host| count_requests(&internet, host)), [2, 0]);
 }
 
 #[test]

@@ -21,6 +21,7 @@ use tenon_resolve::{
 };
 use tenon_service::references::{FetchScope, FetchedReferences, SharedAccess};
 use tenon_service::{StepError, blocking, to_wall_clock};
+use tenon_tekton::hosts::{HostLimit, ListSource};
 use tenon_tekton::k8s::Secret;
 use tenon_tekton::secrets;
 use tenon_webclient::AllowedHosts;
@@ -43,6 +44,22 @@ pub struct ReferenceSettings {
     pub inside: Vec<tenon_webclient::HostPattern>,
     /// Looks up registry credentials for Tekton bundles. Only the run's own credentials are used.
     pub login: Option<FindCredentials>,
+}
+
+/// Fails if a reference would send a Secret to a host that the Secret's list does not allow.
+fn check_ties(
+    reference: &resolve::Reference,
+    settings: &ResolverSettings,
+    ties: &[HostLimit],
+) -> resolve::Result<()> {
+    // The resolver reports an invalid reference.
+    let Ok(plan) = resolve::plan(reference, settings, &BTreeMap::new()) else { return Ok(()) };
+    let Some((secret, url)) = plan.secrets().zip(plan.url_for_secret()) else { return Ok(()) };
+    let source = ListSource::Secret(secret.to_owned());
+    if ties.iter().any(|tie| tie.source == source && !tie.hosts.allows_url(url)) {
+        return Err(resolve::Error::denied(format!("its server is not in {source}")));
+    }
+    Ok(())
 }
 
 impl Handle {
@@ -75,6 +92,9 @@ impl Handle {
             plan.secrets().filter(|name| scope.secret_access.allows(name)).map(str::to_owned)
         });
         let secret_names: Vec<String> = secret_names.collect();
+        let (handle, namespace, names) =
+            (self.clone(), scope.namespace.to_owned(), secret_names.clone());
+        let ties = &blocking(move || handle.read_lists_of_secrets(&namespace, &names)).await?;
         let (handle, namespace) = (self.clone(), scope.namespace.to_owned());
         let add_secrets = move || handle.add_stored_secrets(own_secrets, &namespace, secret_names);
         let options = resolve::Options {
@@ -87,6 +107,7 @@ impl Handle {
             of_others: Some(AllowedHosts::Only(how.inside)),
         };
         let shared = self.create_shared_resolver(&asked, &options, scope, &mut fetched).await;
+        let settings = &options.settings.clone();
         let (resolver, shared) = (&Resolver::new(options), shared.as_ref());
         let start = now();
         let mut requests = FuturesUnordered::new();
@@ -98,7 +119,10 @@ impl Handle {
                     Some((resolver, question)) => {
                         self.fetch_reference(resolver, &question, scope).await
                     }
-                    None => self.fetch_reference(resolver, &question, scope).await,
+                    None => match check_ties(&question, settings, ties) {
+                        Ok(()) => self.fetch_reference(resolver, &question, scope).await,
+                        Err(refusal) => Err(refusal),
+                    },
                 };
                 (key, question, answer)
             });

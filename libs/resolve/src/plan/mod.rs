@@ -88,6 +88,17 @@ impl FetchPlan {
         }
     }
 
+    /// Returns the URL to which the Secret is sent, if the reference can choose it. The Secret of a
+    /// bundle names its registries itself.
+    pub fn url_for_secret(&self) -> Option<&str> {
+        match self {
+            FetchPlan::Git(file) => Some(&file.url),
+            FetchPlan::Forge(file) => Some(file.base.as_str()),
+            FetchPlan::Http(file) => Some(file.url.as_str()),
+            _ => None,
+        }
+    }
+
     /// Returns whether the reference is immutable, so that it always resolves to the same content.
     pub(crate) fn is_pinned(&self) -> bool {
         match self {
