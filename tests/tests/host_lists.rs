@@ -88,7 +88,7 @@ fn share_a_list(tenon: Tenon) {
         step("{ get a.test; get evil.test; } > /tmp/index.html; exec httpd -f -p 8080 -h /tmp");
     sidecar["name"] = "web".into();
     sidecar["readinessProbe"] = json!({"httpGet": {"port": 8080}, "periodSeconds": 1});
-    let steps = [step("wget -Y off -qO- localhost:8080; nc git.test 22")];
+    let steps = [step("get localhost:8080; nc git.test 22")];
     let spec = json!({"sidecars": [sidecar], "steps": steps});
     let output = tenon.run(&task_run(&annotations, &spec), &["-o", "json"]).expect(0);
     assert_eq!(output.log(), ["hello from a.test", "refused", "SSH-2.0-test"]);
@@ -141,8 +141,7 @@ fn private_addresses_and_ports_of_the_machine_need_the_permission_of_its_owner()
     let output = tenon.run(&yaml, &["-o", "json"]).expect(0);
     assert_eq!(output.log(), ["refused"]);
     let refused = task_end(&output)["hosts"]["refused"].take();
-    let advice =
-        format!("a private address; allow it with --allow-address {}", internet.private_address);
+    let advice = "a private address; allow it with --allow-address";
     assert_eq!((&refused[0]["message"], refused.as_array().unwrap().len()), (&json!(advice), 3));
 
     let allowed = ["-o", "json", "--allow-address", "0.0.0.0/0", "--allow-host-port", &port];
@@ -183,8 +182,8 @@ fn pipeline_run(annotations: &Value, script: &str) -> String {
 }
 
 fn count_requests(internet: &Internet, host: &str) -> usize {
-    let header = format!("Host: {host}");
-    internet.requests().iter().filter(|request| request.contains(&header)).count()
+    let header = format!("\nhost: {host}");
+    internet.requests().iter().filter(|request| request.to_lowercase().contains(&header)).count()
 }
 
 #[test]
@@ -214,6 +213,12 @@ fn a_recording_allows_every_host_and_prints_the_annotation() {
     let printed = tenon.run(&yaml, &["--record-hosts"]).expect(0).stdout;
     let annotation = "  tenon.dev/allowed-hosts: |\n    a.test\n    b.test\n    x.sub.test:22\n";
     assert!(printed.contains("hello from b.test") && printed.ends_with(annotation), "{printed}");
+}
+
+#[test]
+fn a_program_that_ignores_the_proxy_gets_a_hint() {
+    let printed = Tenon::containers().run(&with_list("a.test", "nc a.test 22"), &[]).expect(5);
+    assert!(printed.stdout.contains("hint: this task has no DNS"), "{printed:?}");
 }
 
 #[test]

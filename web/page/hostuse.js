@@ -17,7 +17,7 @@ export function HostNotes({ attempt }) {
     <summary>Hosts: ${counts}${truncated ? ', and more that are not shown' : ''}</summary>
     <ul>
       ${refused.map(({ host = '', message = '' }) => html`<li><code>${sanitize(host)}</code> was refused: ${sanitize(message)}</li>`)}
-      ${contacted.map((host) => html`<li><code>${sanitize(host)}</code></li>`)}
+      ${contacted.map((host) => html`<li><code>${sanitize(host)}</code> was contacted</li>`)}
     </ul>
     ${recorded && html`<p>Recorded annotation: <code>tenon.dev/allowed-hosts: "${sanitize(recorded.join(', ') || 'none')}"</code></p>`}
   </details>`;

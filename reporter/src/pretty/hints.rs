@@ -41,6 +41,26 @@ pub fn find_hint(line: &str) -> Option<&'static str> {
     has_any(&NO_DOCKER_MESSAGES).then_some(NO_DOCKER_HINT)
 }
 
+/// The advice for a task with a list of hosts in which a program has tried to connect directly.
+pub const PROXY_HINT: &str = "this task has no DNS, and connects only through HTTPS_PROXY; for a \
+    program that ignores this variable, add NAME:PORT to tenon.dev/allowed-hosts";
+
+/// Returns whether a line is the error of a program that has found no DNS server or no route.
+pub fn shows_missing_network(line: &str) -> bool {
+    const SIGNS: [&str; 8] = [
+        "bad address",
+        "could not resolve",
+        "eai_again",
+        "enetunreach",
+        "failure in name resolution",
+        "network is unreachable",
+        "unknown host",
+        "unknownhostexception",
+    ];
+    let line = line.to_ascii_lowercase();
+    SIGNS.iter().any(|sign| line.contains(sign))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

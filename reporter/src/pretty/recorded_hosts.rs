@@ -11,10 +11,15 @@ use super::text::remove_control_characters;
 pub struct RecordedHosts {
     tasks: BTreeMap<String, BTreeSet<String>>,
     is_truncated: bool,
+    /// The tasks that have started a nested run, which has its own events.
+    nesting_tasks: BTreeSet<String>,
 }
 
 impl RecordedHosts {
     pub fn observe(&mut self, event: &Event) {
+        if event.custom_kind.as_deref() == Some("Run") {
+            self.nesting_tasks.extend(event.task.clone());
+        }
         let Some(hosts) = &event.hosts else { return };
         let Some(entries) = &hosts.recorded else { return };
         let task = event.task.as_ref().or(event.task_run.as_ref()).cloned().unwrap_or_default();
@@ -43,6 +48,13 @@ impl RecordedHosts {
                 "\nwarning: the list is incomplete, because a task has contacted too many hosts\n";
         } else if end.status != Some(Status::Succeeded) {
             text += "\nwarning: the list may be incomplete, because the run has not succeeded\n";
+        }
+        for task in &self.nesting_tasks {
+            text += &format!(
+                "\nwarning: add the hosts of the nested run of task {}; `tenon logs` prints them for \
+                 that run\n",
+                remove_control_characters(task, false)
+            );
         }
         text
     }

@@ -7,6 +7,7 @@ use tenon_engine::event::{Event, Status};
 use tenon_engine::wording::{MissingSecret, describe};
 
 use super::escape::TerminalText;
+use super::hints::{PROXY_HINT, shows_missing_network};
 use super::style::{Paint, Style, status_words};
 use super::tasks::{Failure, TaskRow, Tasks};
 use super::text::{duration, first_line, pad, remove_control_characters, truncate, width, wrap};
@@ -134,6 +135,11 @@ fn write_failure(row: &TaskRow, style: Style, out: &mut TerminalText) {
                 out.push_str(&format!("\n{}", style.paint(Paint::BAD, &line)));
             }
             write_excerpt(row, failure, style, out);
+            if row.has_host_list
+                && failure.excerpt.lines.iter().any(|line| shows_missing_network(line))
+            {
+                out.push_str(&format!("{} {PROXY_HINT}\n", style.paint(Paint::WARN, "hint:")));
+            }
         }
         None => write_message(row, style, out),
     }

@@ -47,6 +47,8 @@ pub struct TaskRow {
     pub slow_pulls: Option<String>,
     /// The description of the hosts that the last attempt was not allowed to reach.
     pub refused_hosts: Option<String>,
+    /// Whether the last attempt had no network besides the proxy of its agent.
+    pub has_host_list: bool,
     /// The agent's latest warning, until a step starts. It can explain why no step has started.
     pub start_warning: Option<String>,
     /// The description of a cache hit, such as `from the cache, saved 3.0s`.
@@ -221,6 +223,7 @@ impl Tasks {
                 row.reason = stated_skip_reason(event).or_else(|| event.reason.clone());
                 row.message.clone_from(&event.message);
                 row.slow_pulls = slow_pulls(event);
+                row.has_host_list = event.hosts.is_some();
                 row.refused_hosts =
                     event.hosts.as_ref().and_then(|hosts| hosts.describe_refusals());
                 row.cache_hit = super::cache_lines::describe_hit(event);
@@ -278,6 +281,7 @@ impl Tasks {
                     message: None,
                     slow_pulls: None,
                     refused_hosts: None,
+                    has_host_list: false,
                     start_warning: None,
                     cache_hit: None,
                     step: None,

@@ -31,7 +31,7 @@ const NAMES: &str = "a.test b.test x.sub.test git.test evil.test proxy.test pack
 pub struct Internet {
     namespace: String,
     pub public_address: String,
-    pub private_address: String,
+    private_address: String,
     requests: Arc<Mutex<Vec<String>>>,
 }
 
