@@ -216,6 +216,17 @@ fn a_recording_allows_every_host_and_prints_the_annotation() {
 }
 
 #[test]
+fn a_recording_says_where_the_hosts_of_a_nested_run_are() {
+    let internet = Internet::start();
+    let tenon = internet.connect(Tenon::containers());
+    let output = tenon.run(&pipeline_run(&json!({}), "get b.test"), &["--record-hosts"]).expect(0);
+    assert!(output.stdout.contains("`tenon runs show` prints them"), "{output:?}");
+    let (_, rest) = output.stdout.split_once("continues: tenon logs ").unwrap();
+    let shown = tenon.tenon(&["runs", "show", rest.split(' ').next().unwrap()]).expect(0).stdout;
+    assert!(shown.contains("tenon.dev/allowed-hosts: |\n    b.test\n"), "{shown}");
+}
+
+#[test]
 fn a_program_that_ignores_the_proxy_gets_a_hint() {
     let printed = Tenon::containers().run(&with_list("a.test", "nc a.test 22"), &[]).expect(5);
     assert!(printed.stdout.contains("hint: this task has no DNS"), "{printed:?}");

@@ -51,8 +51,8 @@ impl RecordedHosts {
         }
         for task in &self.nesting_tasks {
             text += &format!(
-                "\nwarning: add the hosts of the nested run of task {}; `tenon logs` prints them for \
-                 that run\n",
+                "\nwarning: add the hosts of the nested run of task {}; `tenon runs show` prints them \
+                 for that run\n",
                 remove_control_characters(task, false)
             );
         }
