@@ -28,8 +28,8 @@ use crate::route::{Route, find_own_address};
 use crate::socket::Socket;
 use crate::tunnel::{Tunnel, take_stream};
 
-/// The maximum size of each buffer of a connection, which also limits the headers.
-pub(crate) const MAX_BUFFER_BYTES: usize = 64 << 10;
+/// The maximum size of each HTTP buffer, which also limits the headers. A response fills about five.
+pub(crate) const MAX_BUFFER_BYTES: usize = 32 << 10;
 /// The time after which a connection without a complete request is closed.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 

@@ -17,6 +17,9 @@ use crate::rejection::Rejection;
 use crate::route::Upstream;
 use crate::socket::Socket;
 
+/// The size of the buffer for each direction of a tunnel.
+const TUNNEL_BUFFER_BYTES: usize = 64 << 10;
+
 /// An open connection to a destination.
 pub(crate) struct Tunnel {
     server: Socket,
@@ -69,7 +72,7 @@ impl Tunnel {
         let mut server = self.server;
         tokio::try_join!(server.write_all(&early_request), client.write_all(&self.early_bytes))?;
         drop((early_request, self.early_bytes));
-        let size = MAX_BUFFER_BYTES;
+        let size = TUNNEL_BUFFER_BYTES;
         copy_bidirectional_with_sizes(&mut client, &mut server, size, size).await.map(drop)
     }
 }
