@@ -3,9 +3,9 @@
 //! Entries are separated by commas or white space, and `#` starts a comment. The text `none` is the
 //! empty list.
 
+use core::net::Ipv6Addr;
 use std::collections::BTreeSet;
 use std::fmt;
-use std::net::Ipv6Addr;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
@@ -121,7 +121,8 @@ fn parse_entry(entry: &str) -> Result<HostPattern, &'static str> {
     if entry.contains('/') {
         return Err("write only the host, without a scheme, a path or an address range");
     }
-    if entry == EMPTY {
+    // A host with this name would turn into the empty list when its list is written.
+    if entry.trim_end_matches('.').eq_ignore_ascii_case(EMPTY) {
         return Err("`none` must be the only entry");
     }
     if entry.contains("$(") {
@@ -155,7 +156,7 @@ impl FromStr for HostList {
 
     fn from_str(text: &str) -> Result<HostList, InvalidEntry> {
         let mut entries = BTreeSet::new();
-        if split_entries(text).map(|(_, entry)| entry).eq([EMPTY]) {
+        if split_entries(text).map(|(_, entry)| entry.eq_ignore_ascii_case(EMPTY)).eq([true]) {
             return Ok(HostList(entries));
         }
         for (index, (offset, entry)) in split_entries(text).enumerate() {
@@ -231,7 +232,7 @@ mod tests {
 
     #[test]
     fn an_empty_list_has_a_name() {
-        for text in ["", " \n", "none", "none # no network"] {
+        for text in ["", " \n", "none", "None", "none # no network"] {
             assert_eq!(list(text).to_string(), "none");
         }
     }
@@ -250,6 +251,7 @@ mod tests {
             ("a.test;b.test", "such as"),
             ("$(params.host)", "variables"),
             ("none", "only entry"),
+            ("NONE.", "only entry"),
         ] {
             let error = format!("ok.test,\n  {entry}").parse::<HostList>().unwrap_err();
             assert_eq!((error.offset, &*error.entry), (11, entry));
