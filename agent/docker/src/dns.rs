@@ -4,15 +4,14 @@
 //! ignore the search domains. With another value, Docker's server no longer forwards names without
 //! a dot, so the option is only changed if there are search domains.
 
+use tenon_task::resolv_conf::setting;
 use tenon_tekton::pod::Dns;
 
 /// Returns the resolver options for a Pod, given the `resolv.conf` of the daemon's machine. An empty
 /// list selects the daemon's defaults.
 pub fn select_options(of_pod: &Dns, resolv_conf: &str) -> Vec<String> {
     let read = |keyword: &str| -> Vec<String> {
-        let lines = resolv_conf.lines().map(str::split_whitespace);
-        let values = lines.filter_map(|mut words| (words.next()? == keyword).then_some(words));
-        values.flatten().filter(|value| *value != ".").map(str::to_owned).collect()
+        setting(resolv_conf, keyword).filter(|value| *value != ".").map(str::to_owned).collect()
     };
     let mut options = of_pod.options.clone();
     if of_pod.searches.is_empty() && read("search").is_empty() && read("domain").is_empty() {

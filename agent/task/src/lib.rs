@@ -45,6 +45,7 @@ pub mod probe;
 pub mod process;
 pub mod proxies;
 pub mod record;
+pub mod resolv_conf;
 pub mod run_connections;
 pub mod runner;
 pub mod running_attempt;

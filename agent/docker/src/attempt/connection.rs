@@ -1,13 +1,17 @@
 //! Selects the network to which the containers of an attempt are connected.
 
+use bollard::models::Mount;
+use tenon_confined::ConfinedDir;
 use tenon_task::pod::PodPlan;
+use tenon_task::resolv_conf;
 
 use super::{DockerContainers, OWN_NETWORK};
 use crate::create::Network;
-use crate::dns;
 use crate::network::{self, DEFAULT_MODE};
 use crate::user_mapping::UserMapping;
+use crate::{dns, helper};
 
+const RESOLV_CONF: &str = "/etc/resolv.conf";
 /// The setting without which the firewall rules of Docker do not see traffic between containers.
 const BRIDGE_FILTER: &str = "/proc/sys/net/bridge/bridge-nf-call-iptables";
 
@@ -48,7 +52,7 @@ impl DockerContainers<'_> {
                 if !is_rootless && self.read_machine_file(BRIDGE_FILTER).trim() == "0" {
                     self.warn_about_other_tasks(&format!("{BRIDGE_FILTER} is 0")).await;
                 }
-                let resolv_conf = self.read_machine_file("/etc/resolv.conf");
+                let resolv_conf = self.read_machine_file(RESOLV_CONF);
                 Network::Own { mode, dns_options: dns::select_options(&plan.dns, &resolv_conf) }
             }
             Err(reason) => {
@@ -56,6 +60,20 @@ impl DockerContainers<'_> {
                 unchanged_dns(DEFAULT_MODE)
             }
         }
+    }
+
+    /// Writes a `resolv.conf` if the Pod names its DNS servers, and returns its mount. Docker would name
+    /// its own server instead, which forwards the queries. That also serves if this is impossible.
+    pub(super) fn mount_dns_servers(&self, plan: &PodPlan) -> Option<Mount> {
+        let has_dns = !plan.host_network && plan.limited_network.is_none();
+        if !has_dns || plan.dns.nameservers.is_empty() || self.backend.remote_files.is_some() {
+            return None;
+        }
+        let of_machine = self.read_machine_file(RESOLV_CONF);
+        let text = resolv_conf::compose(&plan.dns.nameservers, &plan.dns, &of_machine);
+        let (root, name) = (self.attempt.dir.root(), "resolv.conf");
+        ConfinedDir::open(root).and_then(|dir| dir.write(name, text.as_bytes(), 0o644)).ok()?;
+        Some(helper::bind(&self.backend.file_access.map(&root.join(name)), RESOLV_CONF, false))
     }
 
     /// Returns a file of the daemon's machine. It is empty if that is another machine.

@@ -13,6 +13,7 @@ use tenon_task::directories::user;
 use tenon_task::native::programs::in_path;
 use tenon_task::pod::PodPlan;
 use tenon_task::policy::HOST_NAME;
+use tenon_task::resolv_conf::{compose, setting};
 use tenon_tekton::pod::Dns;
 
 use super::Limitation;
@@ -90,12 +91,6 @@ fn read_resolv_conf(for_veth: bool) -> String {
         return fs::read_to_string("/run/systemd/resolve/resolv.conf").unwrap_or(own);
     }
     own
-}
-
-/// Returns the values of all lines in a `resolv.conf` that start with a keyword.
-fn setting<'a>(resolv_conf: &'a str, keyword: &'a str) -> impl Iterator<Item = &'a str> {
-    let lines = resolv_conf.lines().map(str::split_whitespace);
-    lines.filter_map(move |mut words| (words.next()? == keyword).then_some(words)).flatten()
 }
 
 /// Returns the DNS servers that a task with its own network reaches without help. Tasks have no
@@ -234,26 +229,16 @@ impl NameSettings {
         if self.is_disconnected {
             return String::new();
         }
-        let values = |keyword: &str, of_pod: &[String]| -> Vec<String> {
-            if !of_pod.is_empty() {
-                return of_pod.to_vec();
-            }
-            setting(of_machine, keyword).map(str::to_owned).collect()
-        };
-        let mut servers = values("nameserver", &self.dns.nameservers);
+        let mut servers = self.dns.nameservers.clone();
+        if servers.is_empty() {
+            servers.extend(setting(of_machine, "nameserver").map(str::to_owned));
+        }
         if has_own_network && self.dns.nameservers.is_empty() {
             let forwarder = (!uses_veth && needs_dns_forwarding(of_machine)).then_some(DNS_ADDRESS);
             let reachable = forwarder.into_iter().chain(direct_servers(of_machine));
             servers = reachable.map(str::to_owned).collect();
         }
-        let mut text: String = servers.iter().map(|it| format!("nameserver {it}\n")).collect();
-        for (keyword, of_pod) in [("search", &self.dns.searches), ("options", &self.dns.options)] {
-            let values = values(keyword, of_pod);
-            if !values.is_empty() {
-                text += &format!("{keyword} {}\n", values.join(" "));
-            }
-        }
-        text
+        compose(&servers, &self.dns, of_machine)
     }
 }
 
