@@ -70,6 +70,7 @@ def add_settings(api: CheckedClient, services: Services) -> None:
     api("setIssuer", body={"url": "https://ci.example.com"})
     api("rotateIssuerKey", body={})
     api("setQuota", body={"namespace": "default", "name": "cpu", "hard": {"requests.cpu": "64"}})
+    api("setHostList", body={"namespace": "limited", "hosts": ["pypi.org"]})
     api("setSecret", body={"name": "password", "key": "value", "value": "open-sesame-2"})
     api("setArtifactLimits", body={"defaultRetentionDays": 7})
     rules = [{"name": "all", "keep": 100}]
@@ -264,6 +265,7 @@ def remove_everything(api: CheckedClient) -> None:
     api("removeSink", "hook")
     api("removeSecret", "password")
     api("removeQuota", "default", "cpu")
+    api("removeHostList", namespace="limited")
     api("removeClaim", "default", "data")
     api("clearCachedTasks")
     api("clearCachedDirectories")
