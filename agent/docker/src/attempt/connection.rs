@@ -15,6 +15,15 @@ const RESOLV_CONF: &str = "/etc/resolv.conf";
 /// The setting without which the firewall rules of Docker do not see traffic between containers.
 const BRIDGE_FILTER: &str = "/proc/sys/net/bridge/bridge-nf-call-iptables";
 
+/// Returns the hosts file of a Pod without a network.
+fn compose_hosts(plan: &PodPlan) -> String {
+    let mut text = format!("127.0.0.1 localhost {}\n::1 localhost\n", plan.hostname);
+    for (address, names) in &plan.host_aliases {
+        text += &format!("{address} {}\n", names.join(" "));
+    }
+    text
+}
+
 impl DockerContainers<'_> {
     /// Returns the network for the container that owns the attempt's network namespace, and creates
     /// it if necessary. Warns if other tasks can reach the attempt.
@@ -62,18 +71,25 @@ impl DockerContainers<'_> {
         }
     }
 
-    /// Writes a `resolv.conf` if the Pod names its DNS servers, and returns its mount. Docker would name
-    /// its own server instead, which forwards the queries. That also serves if this is impossible.
-    pub(super) fn mount_dns_servers(&self, plan: &PodPlan) -> Option<Mount> {
-        let has_dns = !plan.host_network && plan.limited_network.is_none();
-        if !has_dns || plan.dns.nameservers.is_empty() || self.backend.remote_files.is_some() {
+    /// Writes the file for resolving names that the daemon would get wrong, and returns its mount.
+    pub(super) fn mount_name_file(&self, plan: &PodPlan) -> Option<Mount> {
+        let backend = self.backend;
+        let (name, text) = if plan.host_network || backend.remote_files.is_some() {
             return None;
-        }
-        let of_machine = self.read_machine_file(RESOLV_CONF);
-        let text = resolv_conf::compose(&plan.dns.nameservers, &plan.dns, &of_machine);
-        let (root, name) = (self.attempt.dir.root(), "resolv.conf");
+        } else if plan.limited_network.is_some() {
+            // Without a network, Podman does not share the hosts file between containers.
+            ("hosts", backend.is_podman.then(|| compose_hosts(plan))?)
+        } else if plan.dns.nameservers.is_empty() {
+            return None;
+        } else {
+            // Docker would name its own DNS server, which forwards the queries.
+            let of_machine = self.read_machine_file(RESOLV_CONF);
+            ("resolv.conf", resolv_conf::compose(&plan.dns.nameservers, &plan.dns, &of_machine))
+        };
+        let root = self.attempt.dir.root();
         ConfinedDir::open(root).and_then(|dir| dir.write(name, text.as_bytes(), 0o644)).ok()?;
-        Some(helper::bind(&self.backend.file_access.map(&root.join(name)), RESOLV_CONF, false))
+        let source = backend.file_access.map(&root.join(name));
+        Some(helper::bind(&source, &format!("/etc/{name}"), false))
     }
 
     /// Returns a file of the daemon's machine. It is empty if that is another machine.

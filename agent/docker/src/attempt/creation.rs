@@ -157,7 +157,7 @@ impl DockerContainers<'_> {
             Some(owner) => plan.containers().nth(owner).map(|step| self.name(&step.container)),
             None => self.pause.clone(),
         };
-        let dns_servers = self.mount_dns_servers(plan);
+        let name_file = self.mount_name_file(plan);
         let mut bodies = Vec::new();
         for (index, (one, image)) in plan.containers().zip(images).enumerate() {
             let other_owner = owner.as_ref().filter(|_| self.holder != Some(index));
@@ -168,7 +168,7 @@ impl DockerContainers<'_> {
             let mut mounts: Vec<Mount> =
                 one.binds.iter().map(|bind| self.mount_of(helper, bind)).collect();
             let is_free = |mount: &&Mount| mounts.iter().all(|own| own.target != mount.target);
-            mounts.extend(dns_servers.as_ref().filter(is_free).cloned());
+            mounts.extend(name_file.as_ref().filter(is_free).cloned());
             let labels = self.labels(&one.container);
             let mut body = create::step_container(plan, one, image, mounts, &network, labels);
             if let (Some(bytes), Some(true)) =
