@@ -14,8 +14,8 @@ pub(crate) type Body = Either<Incoming, Full<Bytes>>;
 pub(crate) struct Rejection {
     pub status: StatusCode,
     pub message: String,
-    /// Whether the machine's proxy is the cause. Programs hide the response to CONNECT, so the task's
-    /// report names such a problem.
+    /// Whether the machine's proxy has caused the rejection. The task's report then includes the
+    /// message, because most programs do not print the response to a CONNECT request.
     pub is_of_machine_proxy: bool,
 }
 

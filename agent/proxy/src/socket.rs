@@ -1,7 +1,7 @@
-//! A connected socket whose peer sees a reset unless the data has ended in an orderly way.
+//! A socket that resets its connection if it is closed before [`Socket::finish`] was called.
 //!
-//! The peer could otherwise mistake a broken transfer for a complete one. The kernel also sends the
-//! reset if this process is killed.
+//! Without the reset, the peer could mistake a broken transfer for a complete one. The kernel also
+//! resets the connection if the agent is killed.
 
 use std::io::{self, IoSlice};
 use std::os::fd::OwnedFd;

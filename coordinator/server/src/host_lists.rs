@@ -117,8 +117,8 @@ impl Api {
         Ok(target)
     }
 
-    /// Returns a warning if a list is for a Secret that is not stored, because a misspelt name would
-    /// protect nothing.
+    /// Returns a warning if the list's Secret is not stored. If its name is misspelt, the intended
+    /// Secret stays unprotected.
     async fn warn_about_missing_secret(&self, target: &ListTarget) -> Result<String> {
         let ListSource::Secret(name) = &target.source else { return Ok(String::new()) };
         let (namespace, repository) = (target.namespace.clone(), target.repository.clone());

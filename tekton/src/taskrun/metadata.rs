@@ -101,8 +101,8 @@ pub(super) fn task_run_metadata(
 }
 
 impl ChildInput<'_> {
-    /// Limits the list of hosts of a new run to the lists of its PipelineRun, its Task and its
-    /// `taskRunSpecs`.
+    /// Narrows the list of hosts in a child's `metadata` to the hosts that its PipelineRun, its Task
+    /// and its entry in `taskRunSpecs` all allow.
     pub fn narrow_hosts(&self, metadata: &mut ObjectMeta) -> Result<(), Exceeded> {
         let settings = self.run.spec.task_run_specs.iter();
         let settings = settings.filter(|settings| settings.pipeline_task_name == self.task.name);

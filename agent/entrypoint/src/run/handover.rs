@@ -57,10 +57,10 @@ fn pass(client: &TcpStream, socket: &str, line: &str) -> io::Result<()> {
 }
 
 fn create_tcp_socket() -> io::Result<OwnedFd> {
-    // SAFETY: the call does not access memory, and nothing else owns the new descriptor.
+    // SAFETY: the call does not access memory.
     match unsafe { libc::socket(libc::AF_INET, libc::SOCK_STREAM | libc::SOCK_CLOEXEC, 0) } {
         -1 => Err(io::Error::last_os_error()),
-        // SAFETY: see above.
+        // SAFETY: the descriptor is new, so nothing else owns it.
         descriptor => Ok(unsafe { OwnedFd::from_raw_fd(descriptor) }),
     }
 }
