@@ -99,6 +99,11 @@ impl EventHeader {
         self.description.as_ref().and_then(|description| description.generation()) >= Some(17)
     }
 
+    /// Returns whether the run's tasks only start if everything that they name exists.
+    pub(crate) fn has_rules_of_generation_18(&self) -> bool {
+        self.description.as_ref().and_then(|description| description.generation()) >= Some(18)
+    }
+
     /// Returns the syntax of the regular expressions in the run's `when` expressions.
     pub(crate) fn pattern_syntax(&self) -> PatternSyntax {
         if self.has_rules_of_generation_17() { PatternSyntax::Go } else { PatternSyntax::Rust }

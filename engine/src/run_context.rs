@@ -17,6 +17,10 @@ use crate::resolved::task_run_reference;
 use crate::run_warnings::RunWarning;
 use crate::{RunId, RunObject, Submission, Time, VerifiedOrigin, trace_state};
 
+/// The version of the rules that new runs get. Increment it for the first change of a rule or of a
+/// replicated command after a release.
+pub const GENERATION: u32 = 18;
+
 /// The maximum size of one label or param in an event, in bytes.
 const MAX_ENTRY_BYTES: usize = 1024;
 /// The maximum size of all entries of one map of labels or params in an event, in bytes.
@@ -66,6 +70,13 @@ pub struct RunContext {
     /// The warnings from the submission of the run, which `run-start` includes.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<RunWarning>,
+}
+
+impl RunContext {
+    /// Creates the context of a new run that follows the rules of this generation.
+    pub fn with_rules(generation: u32) -> RunContext {
+        RunContext { generation: Some(generation), has_warm_caches: true, ..RunContext::default() }
+    }
 }
 
 /// The details of a commit, as Git reports them.

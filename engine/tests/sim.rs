@@ -10,6 +10,7 @@ use tenon_engine::cancellation::{CancelCause, Canceller};
 use tenon_engine::command::{CancelMode, RunObject, Submission};
 use tenon_engine::event::{Event, Kind, Status};
 use tenon_engine::report::{Ending, Outcome, Report, StepEnd};
+use tenon_engine::run_context::{GENERATION, RunContext};
 use tenon_engine::{AttemptId, Command, Engine, RunId, RunOutcome, Time, Work};
 
 use crate::event_schema::assert_matches_schema;
@@ -99,7 +100,7 @@ pub(super) fn submission(run: RunObject) -> Submission {
         resolved: Default::default(),
         to_resolve: false,
         materials_size: None,
-        context: Some(Box::default()),
+        context: Some(Box::new(RunContext::with_rules(GENERATION))),
         delegated: false,
         origin: None,
     }

@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use tenon_consensus::Role;
 use tenon_proto::control::v1::StatusRequest;
 use tenon_replica::Coordinator;
-use tenon_replica::command::{ARTIFACTS, CLAIM_COPIES, GENERATION, PREPARING, PREVIOUS_GENERATION};
+use tenon_replica::command::{ARTIFACTS, GENERATION, PREPARING, PREVIOUS_GENERATION};
 use tenon_replica::coordinator::RequestError;
 use tokio::time::timeout;
 
@@ -80,14 +80,14 @@ impl Handle {
     /// The first run with the newest rules needs a response from every member. Otherwise, an ordinary
     /// submission could prevent an older member that is only down for a moment from starting again.
     pub(crate) async fn generation_of_new_runs(&self, member: &MemberNode) -> u32 {
-        if self.check_generation(member, CLAIM_COPIES).await.is_err() {
+        if self.check_generation(member, GENERATION).await.is_err() {
             return PREVIOUS_GENERATION;
         }
         let ids: Vec<u64> = member.members.borrow().keys().copied().collect();
-        let is_new = |id: u64| id == member.identity.node || member.supports(id, CLAIM_COPIES);
-        let has_begun = |own: &Coordinator| own.replica().has_runs_with_claim_copies().ok();
+        let is_new = |id: u64| id == member.identity.node || member.supports(id, GENERATION);
+        let has_begun = |own: &Coordinator| own.replica().has_runs_with_required_objects().ok();
         if ids.into_iter().all(is_new) || self.query(has_begun).await.flatten() == Some(true) {
-            return CLAIM_COPIES;
+            return GENERATION;
         }
         PREVIOUS_GENERATION
     }

@@ -17,7 +17,7 @@ use crate::replica::{ApplyEffects, Member, Replica};
 const FIRST_RECORDED_FORMAT: u32 = 4;
 
 const ADVICE: &str = "A changed rule needs a new generation. Otherwise, replicas diverge during an \
-    upgrade. Increment GENERATION in coordinator/replica/src/replica/command/generation.rs, and \
+    upgrade. Increment GENERATION in engine/src/run_context.rs, and \
     keep the old rule for runs and commands of earlier generations. Never change the recording. \
     See tests/stored-formats/README.md.";
 

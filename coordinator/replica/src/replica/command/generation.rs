@@ -6,10 +6,10 @@
 /// It is incremented for each new command that the previous release cannot apply, or would apply
 /// differently. Such a command is only proposed once all coordinators support it. See
 /// [`super::Command::generation`].
-pub const GENERATION: u32 = 17;
+pub const GENERATION: u32 = tenon_engine::run_context::GENERATION;
 
 /// The generation of the previous release. Older coordinators cannot be members of the same cluster.
-pub const PREVIOUS_GENERATION: u32 = 16;
+pub const PREVIOUS_GENERATION: u32 = 17;
 
 /// The version of the Raft command set that introduced executors for custom tasks.
 pub const EXECUTORS: u32 = 3;
@@ -85,3 +85,6 @@ pub const CLAIM_COPIES: u32 = 17;
 
 /// The version of the Raft command set in which runs can have lists of hosts.
 pub const HOST_LISTS: u32 = 17;
+
+/// The version of the Raft command set in which a task gets what it names, or does not start.
+pub const REQUIRED_OBJECTS: u32 = 18;

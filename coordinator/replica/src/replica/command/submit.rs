@@ -10,7 +10,7 @@ use tenon_journal::bugs;
 
 use super::{
     ApplyContext, BUILD_CACHES, CACHE, CLAIM_COPIES, COMMIT_DETAILS, EVENT_CONTEXT, LISTENERS,
-    ORIGINS, REFERENCES, ReplicatedCommand, WARM_CACHES,
+    ORIGINS, REFERENCES, REQUIRED_OBJECTS, ReplicatedCommand, WARM_CACHES,
 };
 use crate::coordinator::RequestError;
 use crate::error::Result;
@@ -30,6 +30,8 @@ const HAS_WARM_CACHES_KEY: &[u8] = b"has-warm-caches";
 const HAS_BUILD_CACHES_KEY: &[u8] = b"has-build-caches";
 /// The store key that exists from the first run that can use copies of claims on.
 const HAS_CLAIM_COPIES_KEY: &[u8] = b"has-claim-copies";
+/// The store key that exists from the first run whose tasks require the objects that they name on.
+const HAS_REQUIRED_OBJECTS_KEY: &[u8] = b"has-required-objects";
 
 /// Submits a new run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -105,6 +107,7 @@ impl ReplicatedCommand for Submit {
     fn content_generation(&self) -> u32 {
         match &*self.submission {
             // An older coordinator would apply other rules to the run.
+            run if run.generation() >= Some(REQUIRED_OBJECTS) => REQUIRED_OBJECTS,
             run if run.generation() >= Some(CLAIM_COPIES) => CLAIM_COPIES,
             run if run.rerun.as_ref().is_some_and(Rerun::has_kept_rows) => CLAIM_COPIES,
             run if run.origin.iter().any(|origin| !origin.trigger_with_secrets.is_empty()) => {
@@ -162,6 +165,12 @@ impl Replica {
     /// Returns whether the cluster has ever accepted a run that can use copies of claims.
     pub fn has_runs_with_claim_copies(&self) -> Result<bool> {
         Ok(self.values.get(HAS_CLAIM_COPIES_KEY)?.is_some())
+    }
+
+    /// Returns whether the cluster has ever accepted a run whose tasks require the objects that they
+    /// name.
+    pub fn has_runs_with_required_objects(&self) -> Result<bool> {
+        Ok(self.values.get(HAS_REQUIRED_OBJECTS_KEY)?.is_some())
     }
 }
 
@@ -222,6 +231,11 @@ impl Submit {
         }
         if submission.generation() >= Some(CLAIM_COPIES) && !replica.has_runs_with_claim_copies()? {
             replica.values.put(HAS_CLAIM_COPIES_KEY.to_vec(), b"true".to_vec());
+        }
+        if submission.generation() >= Some(REQUIRED_OBJECTS)
+            && !replica.has_runs_with_required_objects()?
+        {
+            replica.values.put(HAS_REQUIRED_OBJECTS_KEY.to_vec(), b"true".to_vec());
         }
         let mut record = RunRecord {
             submission: replica.recorder.begin(&submission, time, &sealed)?,
