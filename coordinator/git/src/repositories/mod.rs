@@ -108,6 +108,7 @@ use tenon_replica::wall_clock::now;
 use tenon_service::namespace_slots::new_slots;
 use tenon_service::{ReadState as _, StepError, stored};
 use tenon_webclient::{Client, Options};
+use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 pub use self::activity::describe_starter;
@@ -160,6 +161,22 @@ struct WorkGuard {
     key: (String, Work),
 }
 
+impl WorkGuard {
+    /// Starts the work as one of `tasks`, and keeps this guard until it ends.
+    fn spawn(
+        self,
+        tasks: &mut JoinSet<()>,
+        work: impl Future<Output = Result<(), StepError>> + Send + 'static,
+    ) {
+        tasks.spawn(async move {
+            if let Err(error) = work.await {
+                tracing::warn!(repository = self.key.0, %error, "cannot store the result of a repository's event; will retry");
+            }
+            drop(self);
+        });
+    }
+}
+
 impl Drop for WorkGuard {
     fn drop(&mut self) {
         lock(&self.state).busy.remove(&self.key);
@@ -206,6 +223,7 @@ impl Default for WorkerSlots {
 
 impl GitService {
     /// Processes Git repository events while this node is the leader. Runs until the node stops.
+    /// Dropping the future also stops all work that it has started.
     pub async fn process_repository_events(self) {
         self.cluster.wait_until_member().await;
         let Ok(state) = self.state() else { return };
@@ -220,7 +238,9 @@ impl GitService {
         let mut changes = state.changes.watch();
         let mut cache = LeaderCache::default();
         let slots = Arc::default();
+        let mut tasks = JoinSet::new();
         while self.cluster.is_running() {
+            while tasks.try_join_next().is_some() {}
             if self.cluster.is_leader() {
                 let worker = RepositoryWorker {
                     handle: self.clone(),
@@ -230,7 +250,7 @@ impl GitService {
                     process_id,
                     interrupted_turn: Arc::clone(&interrupted_turn),
                 };
-                if let Err(error) = worker.start_due_work(&mut cache).await {
+                if let Err(error) = worker.start_due_work(&mut cache, &mut tasks).await {
                     tracing::warn!(%error, "cannot process the events of repositories; will retry");
                 }
             } else {
@@ -245,9 +265,9 @@ impl GitService {
 
 impl RepositoryWorker {
     /// Starts a task for all work that is due now.
-    async fn start_due_work(&self, cache: &mut LeaderCache) -> Result<()> {
+    async fn start_due_work(&self, cache: &mut LeaderCache, tasks: &mut JoinSet<()>) -> Result<()> {
         self.update_cache(cache).await?;
-        self.start_due_listings(cache);
+        self.start_due_listings(cache, tasks);
         let now_ms = now().0;
         for (name, repository) in &cache.repositories {
             let own = (name.clone(), String::new());
@@ -262,8 +282,8 @@ impl RepositoryWorker {
                 cache.needs_cleanup.remove(name);
                 let (worker, repository) =
                     (self.for_repository(repository)?, Arc::clone(repository));
-                self.spawn(
-                    guard,
+                guard.spawn(
+                    tasks,
                     async move { worker.start_runs_of_all(&repository, waiting).await },
                 );
             }
@@ -272,17 +292,17 @@ impl RepositoryWorker {
             {
                 let (worker, repository) =
                     (self.for_repository(repository)?, Arc::clone(repository));
-                self.spawn(guard, async move { worker.send_statuses(&repository).await });
+                guard.spawn(tasks, async move { worker.send_statuses(&repository).await });
             }
         }
         if cache.repositories.is_empty() {
             return Ok(());
         }
-        self.start_due_comparisons(cache)?;
+        self.start_due_comparisons(cache, tasks)?;
         self.mark_full_backlogs(cache).await
     }
 
-    fn start_due_comparisons(&self, cache: &LeaderCache) -> Result<()> {
+    fn start_due_comparisons(&self, cache: &LeaderCache, tasks: &mut JoinSet<()>) -> Result<()> {
         let now = Instant::now();
         let connection_name = |repository| Some(cache.connection_of(repository)?.name());
         let mut busy_members = BTreeMap::<Option<&str>, u32>::new();
@@ -316,7 +336,7 @@ impl RepositoryWorker {
                 continue;
             };
             let (worker, repository) = (self.for_repository(repository)?, Arc::clone(repository));
-            self.spawn(guard, async move { worker.compare_with_forge(&repository, start).await });
+            guard.spawn(tasks, async move { worker.compare_with_forge(&repository, start).await });
         }
         Ok(())
     }
@@ -336,19 +356,6 @@ impl RepositoryWorker {
         let key = (name.to_owned(), work);
         let is_free = lock(&self.state).busy.insert(key.clone());
         is_free.then(|| WorkGuard { state: Arc::clone(&self.state), key })
-    }
-
-    fn spawn(
-        &self,
-        guard: WorkGuard,
-        work: impl Future<Output = Result<(), StepError>> + Send + 'static,
-    ) {
-        tokio::runtime::Handle::current().spawn(async move {
-            let result = work.await;
-            if let Err(error) = result {
-                tracing::warn!(repository = guard.key.0, %error, "cannot store the result of a repository's event; will retry");
-            }
-        });
     }
 
     async fn all<T: DeserializeOwned + Send + 'static>(

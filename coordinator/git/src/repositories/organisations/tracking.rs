@@ -6,6 +6,7 @@ use tenon_fault::Result;
 use tenon_forge::{Activity, Connection, ConnectionState, Repository};
 use tenon_replica::wall_clock::now;
 use tenon_service::StepError;
+use tokio::task::JoinSet;
 use tokio::time::{Duration, Instant};
 
 use super::CONNECTION;
@@ -95,7 +96,11 @@ impl RepositoryWorker {
     }
 
     /// Starts a task for each connection whose listing is due.
-    pub(in crate::repositories) fn start_due_listings(&self, cache: &mut LeaderCache) {
+    pub(in crate::repositories) fn start_due_listings(
+        &self,
+        cache: &mut LeaderCache,
+        tasks: &mut JoinSet<()>,
+    ) {
         for (name, tracked) in &mut cache.connections {
             if tracked.is_due()
                 && let Some(guard) = self.begin_work(name, Work::ListOrganisation)
@@ -103,7 +108,8 @@ impl RepositoryWorker {
                 tracked.started = Some((tracked.settings.revision, Instant::now()));
                 let (worker, pause) = (self.clone(), tracked.pause.clone());
                 let connection = Arc::clone(&tracked.settings);
-                self.spawn(guard, async move { worker.list_connection(&connection, &pause).await });
+                guard
+                    .spawn(tasks, async move { worker.list_connection(&connection, &pause).await });
             }
         }
     }
