@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use tenon_commands::args::{BackupArgs, ListBackupsArgs, VerifyBackupArgs};
-use tenon_commands::cluster::{ByteProgress, SECRETS_KEY_NOTE};
+use tenon_commands::cluster::{ByteProgress, SECRETS_KEY_NOTE, confirm_backup};
 use tenon_commands::exit::{Exit, Failure};
 use tenon_commands::{codes, format_table, print_output, remote, terminal};
 use tenon_node::backup::{
@@ -55,15 +55,17 @@ pub fn backup(args: &BackupArgs, to: &Path, server: &str) -> Result<Exit, Failur
         let failure = Failure::new(Exit::Environment, message);
         return Err(failure.code(tenon_replica::codes::STATE_DAMAGED).hint(hint));
     }
-    let kept_old_backups = created.deleted.as_ref().is_some_and(|pruned| pruned.backups_postponed);
-    if kept_old_backups || !created.missing_files.iter().all(FileOwner::may_lack_files) {
-        let message = "the backup is written, but the cluster has lost some files";
+    if !created.is_complete() {
+        let message = "the backup is written, but the cluster lacks some files";
         return Err(Failure::new(Exit::Environment, message).code(codes::NOT_FOUND_CHUNK).hint(
-            "remove their owners with `tenon claims remove`, `tenon artifacts remove` or `tenon \
-             cache clear --tasks`",
+            "bring back their disk or agent, or restore an older backup; to give the files up, run \
+             `tenon claims remove`, `tenon artifacts remove` or `tenon cache clear --tasks`",
         ));
     }
-    Ok(Exit::Success)
+    remote::with_cluster(server, async |remote| {
+        confirm_backup(&remote.client).await;
+        Ok(Exit::Success)
+    })
 }
 
 fn format_created(created: &CreatedBackup) -> String {

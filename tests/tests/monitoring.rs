@@ -79,6 +79,12 @@ fn a_node_measures_its_disk_and_remembers_the_last_backup() {
     assert!(value("tenon_disk_size_bytes") >= value("tenon_disk_free_bytes"));
     assert!(value("tenon_backup_last_timestamp_seconds") <= 0.0);
 
+    // A download alone does not show that the client has stored the backup.
+    http_get(&address, "/v1/cluster/backup");
+    fleet.restart(0);
+    wait_until("a new measurement", || value("tenon_disk_free_bytes") > 0.0);
+    assert!(value("tenon_backup_last_timestamp_seconds") <= 0.0);
+
     let file = fleet.tenon.dir().join("backup");
     fleet.ask(&["cluster", "backup", file.to_str().unwrap()]).expect(0);
     assert!(Path::new(&file).exists());

@@ -23,7 +23,7 @@ use crate::kubeconfig::kubeconfig;
 use crate::remote::{self, Remote};
 use crate::terminal;
 
-pub use backup_file::SECRETS_KEY_NOTE;
+pub use backup_file::{SECRETS_KEY_NOTE, confirm_backup};
 pub use progress::ByteProgress;
 
 /// The timeout for fetching status details that only the leader knows. If it expires, the output

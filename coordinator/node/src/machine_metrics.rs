@@ -11,8 +11,9 @@ use tenon_fault::Result;
 use tenon_replica::archive::RECORDS;
 use tenon_replica::metrics::MachineMeasurement;
 use tenon_replica::replica::ObjectKey;
+use tenon_replica::wall_clock::now;
 use tenon_reporter::otlp::{MetricsExporter, interval};
-use tenon_service::stored;
+use tenon_service::{ObjectChange, stored};
 use tenon_trust::CertificateExpiries;
 use tokio::time::Instant;
 
@@ -20,15 +21,17 @@ use super::Handle;
 
 /// The interval between measurements of the machine's resources.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(15);
-/// The timeout for storing the time of the last backup in the cluster.
-const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The latest backup of the cluster, which may have been created by any node.
+/// The latest backup that a client has confirmed as complete.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct LastBackup {
     /// The time of the backup, in seconds since 1970.
     time: u64,
+}
+
+fn last_backup_key() -> ObjectKey {
+    ObjectKey::new("Backup", "", "last")
 }
 
 impl Handle {
@@ -38,7 +41,12 @@ impl Handle {
     }
 
     async fn measure_resources(&self) {
+        let mut last_backup = 0;
         loop {
+            match self.read_last_backup().await {
+                Ok(time) => last_backup = time,
+                Err(error) => tracing::debug!(%error, "cannot read the time of the last backup"),
+            }
             let disk = self.member().map(|member| member.standing.storage.disk());
             let disk = disk.filter(|disk| disk.total > 0);
             let measured = MachineMeasurement {
@@ -52,10 +60,7 @@ impl Handle {
                     .unwrap_or(0),
                 lost_files: self.count_lost_files().await,
                 certificates: expiry_seconds(&self.certificate_expiries()),
-                last_backup: self.last_backup().await.unwrap_or_else(|error| {
-                    tracing::debug!(%error, "cannot read the time of the last backup");
-                    self.metrics().last_backup()
-                }),
+                last_backup,
             };
             self.metrics().machine.show(measured);
             self.measure_quotas().await;
@@ -78,22 +83,20 @@ impl Handle {
         backlog.await.unwrap_or_default()
     }
 
-    /// Returns the time of the cluster's latest backup in seconds since 1970, or 0 if there is
-    /// none. If this node made that backup, also shares the time with the other nodes.
-    async fn last_backup(&self) -> Result<u64> {
+    /// Returns the time of the cluster's latest backup in seconds since 1970, or 0 if there is none.
+    async fn read_last_backup(&self) -> Result<u64> {
         if self.member().is_none() {
             return Ok(0);
         }
-        let key = ObjectKey::new("Backup", "", "last");
-        let kept = stored::read::<LastBackup>(self.clone(), key.clone()).await?;
-        let version = kept.as_ref().map_or(0, |kept| kept.version);
-        let known = kept.and_then(|kept| kept.value).unwrap_or_default().time;
-        let own = self.metrics().last_backup();
-        if own > known {
-            let change = stored::change(key, &LastBackup { time: own }, version)?;
-            self.change_object(change, Instant::now() + CHANGE_TIMEOUT).await?;
-        }
-        Ok(own.max(known))
+        let stored = stored::read::<LastBackup>(self.clone(), last_backup_key()).await?;
+        Ok(stored.and_then(|stored| stored.value).unwrap_or_default().time)
+    }
+
+    /// Stores the current time as that of the latest backup.
+    pub async fn record_complete_backup(&self, deadline: Instant) -> Result<()> {
+        let backup = LastBackup { time: now().0.unsigned_abs() / 1000 };
+        let change = stored::change(last_backup_key(), &backup, 0)?;
+        self.change_object(ObjectChange { expected: None, ..change }, deadline).await.map(drop)
     }
 
     /// Exports all metrics periodically until the node stops. If an export fails, that data point

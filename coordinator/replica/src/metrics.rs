@@ -16,9 +16,9 @@ pub(crate) mod recent_results;
 mod sinks;
 
 use std::borrow::Cow;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use opentelemetry::metrics::{Counter, Gauge, Histogram, Meter, MeterProvider as _};
 use opentelemetry::{KeyValue, StringValue};
@@ -92,7 +92,6 @@ pub struct Metrics {
     pub sinks: SinkGauges,
     /// The metrics that OpenTelemetry defines for CI/CD systems.
     pub conventions: ConventionMetrics,
-    last_backup: AtomicU64,
     commit_statuses: Counter<u64>,
     snapshots: Counter<u64>,
     sink_messages: Counter<u64>,
@@ -115,9 +114,6 @@ const HISTOGRAMS: [(&str, &str); 3] = [
     ("tenon_apply_seconds", "Duration of applying a batch of committed entries"),
     ("tenon_persist_seconds", "Duration of persist points"),
 ];
-
-/// The names of the backup operation in the gRPC API and the HTTP API.
-const BACKUP_OPERATIONS: [&str; 2] = ["cluster_backup", "clusterBackup"];
 
 /// A metrics reader that collects the current values only when they are requested.
 #[derive(Clone, Debug, Default)]
@@ -232,7 +228,6 @@ impl Metrics {
             machine: Machine::new(it),
             pools: PoolMetrics::new(it),
             quotas: QuotaGauges::new(it),
-            last_backup: AtomicU64::default(),
             log_sync,
             apply,
             persist,
@@ -369,20 +364,10 @@ impl Metrics {
         code: Cow<'static, str>,
         took: Duration,
     ) {
-        if BACKUP_OPERATIONS.contains(&operation) && code == "ok" {
-            let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-            self.last_backup.store(now.as_secs(), Ordering::Relaxed);
-        }
         let operation = KeyValue::new("operation", operation);
         self.request_duration.record(took.as_secs_f64(), std::slice::from_ref(&operation));
         let code = KeyValue::new("code", StringValue::from(code));
         self.requests.add(1, &[code, operation, KeyValue::new("protocol", protocol)]);
-    }
-
-    /// Returns the Unix time of the last successful backup that this coordinator created, or 0 if
-    /// there was none.
-    pub fn last_backup(&self) -> u64 {
-        self.last_backup.load(Ordering::Relaxed)
     }
 
     /// Returns the number of event streams that clients currently have open.

@@ -5,7 +5,8 @@ use std::io::{BufReader, BufWriter, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-use tenon_client::BackupError;
+use tenon_client::{BackupError, Client};
+use tenon_proto::control::v1::ConfirmBackupRequest;
 use tenon_replica::seal::key_of;
 use tenon_reporter::pretty::format_size;
 
@@ -19,6 +20,15 @@ use crate::terminal;
 /// The reminder after the backup of a cluster that has a secrets key.
 pub const SECRETS_KEY_NOTE: &str = "the backup does not contain the cluster's secrets key, which is \
                                     needed to restore it: keep a copy of the key in another place";
+
+/// Tells the cluster that a complete backup exists. A failure leaves the backup usable, and the
+/// cluster's alert for old backups stays active.
+pub async fn confirm_backup(client: &Client) {
+    if let Err(error) = client.confirm_backup(ConfirmBackupRequest {}).await {
+        let failure = Failure::from(error);
+        terminal::note(&format!("cannot record the time of the backup: {}", failure.message));
+    }
+}
 
 /// Downloads a backup to a new file.
 pub(super) async fn write(remote: &Remote, args: &BackupArgs) -> Result<Exit, Failure> {
@@ -75,5 +85,6 @@ pub(super) async fn write(remote: &Remote, args: &BackupArgs) -> Result<Exit, Fa
     let result =
         serde_json::json!({"name": name, "writtenBytes": size, "needsSecretsKey": needs_key});
     print_output(args.output, &result, String::new)?;
+    confirm_backup(&remote.client).await;
     Ok(Exit::Success)
 }

@@ -63,6 +63,14 @@ pub struct CreatedBackup {
     pub deleted: Option<Pruned>,
 }
 
+impl CreatedBackup {
+    /// Returns whether the backup can replace older ones.
+    pub fn is_complete(&self) -> bool {
+        self.missing_audit_logs.is_empty()
+            && self.missing_files.iter().all(FileOwner::may_lack_files)
+    }
+}
+
 fn serialize_keys<S: Serializer>(
     map: &BTreeMap<String, String>,
     serializer: S,
@@ -143,7 +151,7 @@ pub fn create(
         time: state.time,
         written_bytes: target.added_bytes(),
         needs_secrets_key: state.needs_secrets_key,
-        missing_files: state.owners.select(&copied.incomplete),
+        missing_files: state.owners.find_missing_in_cluster(&copied.incomplete),
         missing_audit_logs,
         deleted: None,
     };

@@ -50,10 +50,15 @@ pub struct FileOwner {
 }
 
 impl FileOwner {
-    /// Returns whether a backup counts as complete even if the cluster lacks these files. Their loss
-    /// is either known, or concerns a workspace, which expires by itself.
+    /// Returns whether a backup counts as complete even if the cluster lacks these files. A workspace
+    /// expires by itself. A claim stays necessary until a user removes it, because it can contain data
+    /// that no run can produce again.
     pub fn may_lack_files(&self) -> bool {
-        self.marked_lost || self.kind == OwnerKind::Workspace
+        match self.kind {
+            OwnerKind::Claim => false,
+            OwnerKind::Artifact | OwnerKind::CachedTask => self.marked_lost,
+            OwnerKind::Workspace => true,
+        }
     }
 
     fn new(kind: OwnerKind, namespace: &str, name: &str, run: Option<RunId>) -> FileOwner {
@@ -62,9 +67,14 @@ impl FileOwner {
     }
 }
 
-/// The snapshots that a state refers to, with their owners.
+/// The objects of a state that have files.
 #[derive(Default)]
-pub(super) struct FileOwners(Vec<(SnapshotId, FileOwner)>);
+pub(super) struct FileOwners {
+    /// The snapshots that the state refers to, with their owners.
+    saved: Vec<(SnapshotId, FileOwner)>,
+    /// The claims that should have a snapshot of their files, but have none.
+    unsaved: Vec<FileOwner>,
+}
 
 impl FileOwners {
     /// Finds the owners of all files that have not expired at the time `now`.
@@ -73,12 +83,18 @@ impl FileOwners {
         let mut add = |snapshot: Option<SnapshotId>, owner: FileOwner| {
             owners.extend(snapshot.map(|snapshot| (snapshot, owner)));
         };
+        let mut unsaved: Vec<FileOwner> = Vec::new();
         let engine = replica.engine();
         for (key, claim) in engine.shared_claims() {
             let (namespace, name) = key.split_once('/').unwrap_or_default();
             let owner = FileOwner::new(OwnerKind::Claim, namespace, name, None);
-            let marked_lost = claim.lost.is_some();
-            add(parse(claim.latest_snapshot()), FileOwner { marked_lost, ..owner });
+            let owner = FileOwner { marked_lost: claim.lost.is_some(), ..owner };
+            // Only a snapshot sets the size of a claim.
+            let was_saved = claim.bytes.is_some() && claim.saves != Some(false);
+            match parse(claim.latest_snapshot()) {
+                None if owner.marked_lost || was_saved => unsaved.push(owner),
+                snapshot => add(snapshot, owner),
+            }
         }
         for artifact in replica.artifacts().list(ArtifactFilter::default(), usize::MAX, &|_| true) {
             let (saved, run) = (&artifact.saved, Some(artifact.run));
@@ -104,17 +120,30 @@ impl FileOwners {
             }
             ControlFlow::Continue(())
         })?;
-        Ok(FileOwners(owners))
+        Ok(FileOwners { saved: owners, unsaved })
     }
 
     pub fn snapshots(&self) -> BTreeSet<SnapshotId> {
-        self.0.iter().map(|(snapshot, _)| *snapshot).collect()
+        self.saved.iter().map(|(snapshot, _)| *snapshot).collect()
     }
 
-    /// Returns the sorted owners of these snapshots.
-    pub fn select(&self, snapshots: &BTreeSet<SnapshotId>) -> Vec<FileOwner> {
-        let selected = self.0.iter().filter(|(snapshot, _)| snapshots.contains(snapshot));
-        let unique: BTreeSet<&FileOwner> = selected.map(|(_, owner)| owner).collect();
+    /// Returns the sorted owners whose files are missing if these snapshots are incomplete.
+    pub fn find_missing(&self, incomplete: &BTreeSet<SnapshotId>) -> Vec<FileOwner> {
+        self.select(|snapshot, _| incomplete.contains(snapshot))
+    }
+
+    /// Like [`FileOwners::find_missing`], but also returns the claims that the cluster has lost while
+    /// the destination still has their files from an earlier backup.
+    pub fn find_missing_in_cluster(&self, incomplete: &BTreeSet<SnapshotId>) -> Vec<FileOwner> {
+        self.select(|snapshot, owner| {
+            incomplete.contains(snapshot) || owner.kind == OwnerKind::Claim && owner.marked_lost
+        })
+    }
+
+    fn select(&self, is_missing: impl Fn(&SnapshotId, &FileOwner) -> bool) -> Vec<FileOwner> {
+        let selected = self.saved.iter().filter(|(snapshot, owner)| is_missing(snapshot, owner));
+        let unique: BTreeSet<&FileOwner> =
+            selected.map(|(_, owner)| owner).chain(&self.unsaved).collect();
         unique.into_iter().cloned().collect()
     }
 }

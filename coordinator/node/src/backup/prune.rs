@@ -10,7 +10,6 @@ use super::create::CreatedBackup;
 use super::destination::{Destination, manifest_file};
 use super::error::Result;
 use super::lock::{self, Lock};
-use super::owners::{FileOwner, OwnerKind};
 
 /// The number of chunks that are deleted after one check of the lock.
 const DELETION_BATCH_SIZE: usize = 500;
@@ -43,7 +42,7 @@ pub fn prune(
         backup.cluster.as_ref() == Some(&created.cluster) && backup.name < created.name
     });
     let backups: Vec<String> = older.skip(keep.saturating_sub(1)).map(|old| old.name).collect();
-    if !backups.is_empty() && !can_replace_older_backups(created) {
+    if !backups.is_empty() && !created.is_complete() {
         return Ok(Pruned { backups_postponed: true, ..Pruned::default() });
     }
     let files: Vec<String> = backups.iter().map(|name| manifest_file(name)).collect();
@@ -71,13 +70,6 @@ pub fn prune(
     lock.check()?;
     remove_partial_chunks(&destination.store);
     Ok(Pruned { backups, chunks: files.len(), ..Pruned::default() })
-}
-
-fn can_replace_older_backups(created: &CreatedBackup) -> bool {
-    // Even if the loss of a claim is known, an older backup may have its last remaining version.
-    let is_dispensable =
-        |owner: &FileOwner| owner.may_lack_files() && owner.kind != OwnerKind::Claim;
-    created.missing_audit_logs.is_empty() && created.missing_files.iter().all(is_dispensable)
 }
 
 /// Deletes the temporary files `ID#N` that a killed backup leaves in a directory. The store neither

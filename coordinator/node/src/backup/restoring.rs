@@ -158,7 +158,7 @@ fn restore_files(
         let target = Target::new(store, had, &show_progress);
         let copied = target.copy_snapshots(&snapshots, &|_, ids| source(ids))?;
         restored.file_bytes = target.added_bytes();
-        restored.missing_files = owners.select(&copied.incomplete);
+        restored.missing_files = owners.find_missing(&copied.incomplete);
         Ok(snapshots.difference(&copied.incomplete).copied().collect())
     };
     if let Some(url) = target.blobs {

@@ -84,7 +84,7 @@ pub fn verify(backup: &Backup, progress: Progress<'_>) -> Result<Verification> {
         let damaged = logs.filter(|log| log.lines.iter().any(|id| defects.contains_key(&id.0)));
         let missing = damaged.map(|log| &log.node).chain(&manifest.missing_audit_logs);
         result.missing_audit_logs = missing.cloned().collect();
-        result.missing_files = owners.select(&incomplete);
+        result.missing_files = owners.find_missing(&incomplete);
         let lost = manifest.lost_snapshots.iter().map(|id| SnapshotId(id.0));
         has_lost_files = !incomplete.is_subset(&lost.collect())
             || !result.missing_files.iter().all(FileOwner::may_lack_files);

@@ -185,6 +185,7 @@ async fn a_backup_that_lacks_files_does_not_replace_older_ones() {
     ] {
         let (namespace, name) = ("default".to_owned(), "app".to_owned());
         created.missing_files = vec![FileOwner { kind, namespace, name, run: None, marked_lost }];
+        assert_eq!(created.is_complete(), remaining == 1);
         let (pruned, names) = keep_one(to.path(), &created);
         assert_eq!(
             (pruned.backups_postponed, names.len()),

@@ -78,6 +78,7 @@ const PERMITTED_CLIENTS: &[(&str, &str)] = &[
     ("tenon.control.v1.Cluster/Backup", "AB"),
     ("tenon.control.v1.Backups/GetBackupChunks", "AB"),
     ("tenon.control.v1.Backups/GetBackupSnapshotChunks", "AB"),
+    ("tenon.control.v1.Backups/ConfirmBackup", "AB"),
     ("tenon.control.v1.Backups/GetAuditFile", "AB"),
     ("tenon.control.v1.Backups/GetOwnAuditFile", "n"),
     ("tenon.control.v1.Cluster/Audit", "An"),

@@ -22,7 +22,7 @@ pub struct MachineMeasurement {
     /// The expiry of each kind of certificate as Unix time, keyed by `node`, `authority` or
     /// `agent`. The `agent` entry is the earliest expiry among all agents.
     pub certificates: BTreeMap<&'static str, u64>,
-    /// The Unix time of the last backup, or 0 if there was none.
+    /// The Unix time of the last complete backup, or 0 if there was none.
     pub last_backup: u64,
     /// The number of connections to organisations that have a warning.
     pub connection_warnings: u64,

@@ -156,8 +156,8 @@ mod tests {
             let expected = match role {
                 // The role can also read the demand for agents.
                 Role::Metrics => 2,
-                // A backup reads the state, chunks and audit logs.
-                Role::Backup => 4,
+                // A backup reads the state, chunks and audit logs, and confirms its end.
+                Role::Backup => 5,
                 _ => 1,
             };
             assert_eq!(named.count(), expected, "{role}");

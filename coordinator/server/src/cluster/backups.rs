@@ -1,11 +1,14 @@
-//! API operations that return files and audit logs for backups.
+//! API operations that return files and audit logs for backups, and record their completion.
 
 use tenon_blobs::ChunkId;
 use tenon_fault::{Fault, Result, codes};
 use tenon_node::backup::{MAX_CHUNKS_PER_REQUEST, read_audit_file};
 use tenon_node::chunks::{ids_from_wire, to_wire};
 use tenon_proto::agent::v1::{ChunkIds, Chunks};
-use tenon_proto::control::v1::{AuditFile, GetAuditFileRequest, GetBackupSnapshotChunksRequest};
+use tenon_proto::control::v1::{
+    AuditFile, ConfirmBackupRequest, ConfirmBackupResponse, GetAuditFileRequest,
+    GetBackupSnapshotChunksRequest,
+};
 use tenon_service::blocking;
 
 use crate::api::{Api, RequestContext};
@@ -37,6 +40,16 @@ impl Api {
         let ids = parse_ids(request.chunks.unwrap_or_default())?;
         let chunks = self.node.get_existing_chunks(Some(snapshot), ids);
         self.before_deadline(&context, chunks).await.map(to_wire)
+    }
+
+    /// Stores the current time as that of the latest complete backup.
+    pub async fn confirm_backup(
+        &self,
+        _: ConfirmBackupRequest,
+        context: RequestContext,
+    ) -> Result<ConfirmBackupResponse> {
+        self.node.record_complete_backup(context.deadline).await?;
+        Ok(ConfirmBackupResponse {})
     }
 
     /// Returns a file of the audit log of any member.
