@@ -61,3 +61,23 @@ fn snapshots_artifacts_and_test_reports_contain_private_files() {
     let artifacts = fleet.json(&["artifacts", "list", "private"]).to_string();
     assert!(artifacts.contains(r#""files":2"#), "{artifacts}");
 }
+
+#[test]
+fn a_task_does_not_succeed_if_its_agent_cannot_read_a_file_of_its_workspace() {
+    let fleet = Fleet::start_on(Tenon::host().of_user(65534), 1, &[]);
+    let run = json!({
+        "apiVersion": "tekton.dev/v1",
+        "kind": "PipelineRun",
+        "metadata": {"name": "locked"},
+        "spec": {
+            "workspaces": [{"name": "w", "volumeClaimTemplate": {"spec": {}}}],
+            "pipelineSpec": {"workspaces": [{"name": "w"}], "tasks": [task("make", &[], MAKE)]},
+        },
+    });
+
+    let events = fleet.run(&run.to_string(), &["-o", "json"]).events();
+
+    let end = events.iter().find(|event| event["kind"] == "task-end").unwrap();
+    assert_eq!(end["reason"], "WorkspaceNotSaved", "{end}");
+    assert!(end["workspaces"][0]["saved"].is_null(), "{end}");
+}

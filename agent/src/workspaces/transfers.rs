@@ -1,6 +1,6 @@
 //! Restores and saves the directory of one claim.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
@@ -94,7 +94,7 @@ impl ClaimStore {
         cancel: &Cancel,
     ) -> Result<(Transfer, String), Error> {
         let (began, is_home) = (Instant::now(), claim.kind() != Kind::Copy);
-        let (patience, name) = (Patience::new(Purpose::Save, cancel), &claim.name);
+        let patience = Patience::new(Purpose::Save, cancel);
         let (chunks, from, claim) = (self.open_transfer(&patience), dir.to_owned(), claim.clone());
         let needs_owners = Arc::new(AtomicBool::new(false));
         let meta_editor = private_attributes(needs_owners.clone());
@@ -104,7 +104,9 @@ impl ClaimStore {
             let index = SnapshotIndex::load(&file).filter(|_| claim.kind() != Kind::RepairedHome);
             let saved = match claim.kind() {
                 Kind::Home | Kind::RepairedHome => {
-                    tenon_blobs::save(&from, &*chunks, index.as_ref(), options)?
+                    let saved = tenon_blobs::save(&from, &*chunks, index.as_ref(), options)?;
+                    check_complete(&saved.unreadable)?;
+                    saved
                 }
                 Kind::Copy => {
                     let options = Options { ignore: private_paths(&claim)?, ..options.clone() };
@@ -124,26 +126,29 @@ impl ClaimStore {
             }
         });
         let saved = saved.await?;
-        let mut omission = String::new();
-        if let Some(first) = saved.unreadable.first().filter(|_| is_home) {
-            let count = saved.unreadable.len();
-            omission = format!("the snapshot lacks files that the agent cannot read ({count})");
-            if let Some(sink) = sink {
-                let first = first.to_string_lossy().replace(char::is_control, "?");
-                let advice = "change their permissions in the step, or run the agent as root";
-                let warning =
-                    format!("warning: workspace {name}: {omission}, such as {first}; {advice}");
-                sink.note(&warning).await;
-            }
-        } else if is_home && needs_owners.load(Ordering::Relaxed) {
-            OWNERS_NEEDED.clone_into(&mut omission);
-        }
+        let omission =
+            if is_home && needs_owners.load(Ordering::Relaxed) { OWNERS_NEEDED } else { "" };
         let (snapshot, duration_ms) = (saved.id.to_string(), millis(began));
         Ok((
             Transfer { snapshot, bytes: saved.bytes, new_bytes: saved.new_bytes, duration_ms },
-            omission,
+            omission.to_owned(),
         ))
     }
+}
+
+/// Fails if a save has skipped files. Later tasks would otherwise restore the claim without them.
+fn check_complete(unreadable: &[PathBuf]) -> Result<(), Error> {
+    let Some(first) = unreadable.first() else { return Ok(()) };
+    let advice = format!(
+        "the agent may not read {} of the files; change their permissions in the step, or run the \
+         agent as root",
+        unreadable.len()
+    );
+    Err(Error::Io {
+        action: "read",
+        path: first.to_string_lossy().replace(char::is_control, "?").into(),
+        source: std::io::Error::new(std::io::ErrorKind::PermissionDenied, advice),
+    })
 }
 
 /// Returns the editor that saves private files as the steps have left them. It sets `needs_owners` if
