@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
+pub use tenon_engine::claims::PARENT_CUSTOM_RUN;
 pub use tenon_engine::origin::PARENT_RUN_LABEL as PARENT;
 use tenon_tekton::hosts::ALLOWED_HOSTS;
 use tenon_tekton::taskrun::ISOLATION_ANNOTATION;
@@ -15,8 +16,6 @@ use crate::run_tree::{DEPTH, child_depth};
 
 /// The annotation of a child run with the name of the PipelineTask that started it.
 pub const PARENT_TASK: &str = "tenon.dev/parent-task";
-/// The annotation of a child run with the name of the CustomRun that started it.
-pub const PARENT_CUSTOM_RUN: &str = "tenon.dev/parent-custom-run";
 /// The annotation of a child run with the number of the CustomRun's attempt that started it.
 pub const PARENT_ATTEMPT: &str = "tenon.dev/parent-attempt";
 

@@ -46,7 +46,9 @@ pub struct Engine {
     pub(crate) memo: TaskCache,
     pub(crate) sizes: RunSizes,
     pub(crate) work: CommandWork,
-    changed: BTreeSet<RunId>,
+    pub(crate) changed: BTreeSet<RunId>,
+    /// The runs for which the current command has yet to call [`Engine::check_waiting_attempts`].
+    pub(crate) unchecked: BTreeSet<RunId>,
     /// The agents that have received or finished an attempt since the last call of
     /// [`Engine::take_moved`].
     moved: BTreeSet<String>,
@@ -92,6 +94,7 @@ impl Engine {
             sizes: RunSizes::default(),
             work: CommandWork::default(),
             changed: BTreeSet::new(),
+            unchecked: BTreeSet::new(),
             moved: BTreeSet::new(),
             costly_starts: VecDeque::new(),
         }
@@ -136,6 +139,7 @@ impl Engine {
                 }
             }
             Command::Place { attempt, agent, labels, claim_wait_ms, .. } => {
+                self.check_before_placement(&attempt, now, &mut log);
                 let run = self.runs.get(&attempt.run);
                 let chosen = run.and_then(|run| {
                     run.choose_directories(&self.shared, &attempt.task_run, &agent)
@@ -206,6 +210,7 @@ impl Engine {
                         break;
                     }
                     self.resume(run, now, &mut log);
+                    self.end_waits_for_lost_claims(run, now, &mut log);
                     self.change(run, now, |run, now| run.tick(now, &mut log));
                 }
             }
@@ -215,7 +220,8 @@ impl Engine {
         }
         self.admit_waiting(now, &mut log);
         let mut searched = BTreeSet::new();
-        while self.memo.has_pending_lookups() {
+        while !self.unchecked.is_empty() || self.memo.has_pending_lookups() {
+            self.check_waiting_attempts(now, &mut log);
             self.run_lookups(now, &mut log, &mut searched);
             self.admit_waiting(now, &mut log);
         }
@@ -250,8 +256,7 @@ impl Engine {
     /// may have changed a run.
     fn update_indexes(&mut self, id: RunId) {
         self.changed.insert(id);
-        let parent = self.runs.get(&id).and_then(|run| run.materials.origin.as_ref()?.parent());
-        let of_parent = parent.and_then(|parent| Some(self.runs.get(&parent)?.claims.only_files()));
+        let of_parent = self.claims_of_parent(id);
         let Some(run) = self.runs.get_mut(&id) else {
             return;
         };
@@ -264,6 +269,10 @@ impl Engine {
             self.moved.insert(agent.clone());
             update_usage(&mut self.used, agent, usage, placed);
         }
+        if run.awaits_loans || !run.unchecked.is_empty() {
+            self.unchecked.insert(id);
+        }
+        self.update_loans(id);
     }
 
     /// Creates a cluster-level event, such as `agent-up`. `fill` sets all fields except the kind,

@@ -120,6 +120,21 @@ impl EventHeader {
         self.description.as_ref().is_some_and(|description| description.is_local())
     }
 
+    /// See [`crate::run_context::RunContext::local_claims`].
+    pub(crate) fn has_local_claim(&self, name: &str) -> bool {
+        self.description.as_ref().is_some_and(|description| description.has_local_claim(name))
+    }
+
+    /// See [`crate::run_context::RunContext::defined_claims`].
+    pub(crate) fn defines_claim(&self, name: &str) -> bool {
+        self.description.as_ref().is_some_and(|description| description.defines_claim(name))
+    }
+
+    /// Returns the run whose task has started this run. `None` for a rerun.
+    pub(crate) fn parent_run(&self) -> Option<RunId> {
+        self.description.as_ref()?.parent_run()
+    }
+
     /// See [`crate::run_context::RunContext::has_warm_caches`].
     pub(crate) fn has_warm_caches(&self) -> bool {
         self.description.as_ref().is_some_and(|description| description.has_warm_caches())

@@ -69,6 +69,7 @@ pub use pipeline_key::PipelineKey;
 pub use policy::{CLAIM_SCOPE, SEPARATE_WORKSPACES};
 pub use report::Report;
 pub use rerun::Rerun;
+pub use run::is_default_account;
 pub use runs::RunCopy;
 pub use shared::SharedClaim;
 pub use state::StateError;

@@ -16,10 +16,11 @@ use tenon_tekton::Object;
 use tenon_tekton::graph::Graph;
 use tenon_tekton::k8s::Condition;
 use tenon_tekton::names::is_valid_prefix;
-use tenon_tekton::v1::{PipelineRun, TaskRun, TaskRunResult};
+use tenon_tekton::v1::{CustomRun, PipelineRun, TaskRun, TaskRunResult};
 
 use crate::claims::Claim;
 use crate::command::{RunObject, Submission};
+use crate::custom::CustomKind;
 use crate::{Event, Kind, RunId, codes};
 pub use files::{FileHistory, StartFiles, is_read_only};
 pub use rows::{KeptRows, RowSource};
@@ -264,26 +265,39 @@ impl Rerun {
 /// Returns the TaskRuns among the objects of a run, each with the task of the outermost Pipeline to
 /// which it belongs.
 pub fn task_runs_by_task(objects: &[Object]) -> Vec<(&str, &TaskRun)> {
+    let task_runs = children_by_task(objects).into_iter().filter_map(|(task, child)| match child {
+        Object::TaskRun(run) => Some((task, &**run)),
+        _ => None,
+    });
+    task_runs.collect()
+}
+
+/// Like [`task_runs_by_task`], for the CustomRuns that start nested runs.
+pub fn run_starters_by_task(objects: &[Object]) -> Vec<(&str, &CustomRun)> {
+    let starters = children_by_task(objects).into_iter().filter_map(|(task, child)| match child {
+        Object::CustomRun(run) if CustomKind::of(run).starts_run() => Some((task, &**run)),
+        _ => None,
+    });
+    starters.collect()
+}
+
+fn children_by_task(objects: &[Object]) -> Vec<(&str, &Object)> {
     let mut tasks: BTreeMap<(&str, &str), &str> = BTreeMap::new();
-    let mut task_runs = Vec::new();
+    let mut children = Vec::new();
     // Each PipelineRun precedes its children.
     for object in objects {
-        match object {
-            Object::PipelineRun(run) => {
-                let outer = tasks.get(&("PipelineRun", run.metadata.name.as_str())).copied();
-                for child in run.status.iter().flat_map(|status| &status.child_references) {
-                    let task = outer.unwrap_or(&child.pipeline_task_name);
-                    tasks.insert((child.kind.as_str(), child.name.as_str()), task);
-                }
+        let Some(metadata) = object.metadata() else { continue };
+        let outer = tasks.get(&(object.kind(), metadata.name.as_str())).copied();
+        if let Object::PipelineRun(run) = object {
+            for child in run.status.iter().flat_map(|status| &status.child_references) {
+                let task = outer.unwrap_or(&child.pipeline_task_name);
+                tasks.insert((child.kind.as_str(), child.name.as_str()), task);
             }
-            Object::TaskRun(run) => {
-                let task = tasks.get(&("TaskRun", run.metadata.name.as_str())).copied();
-                task_runs.push((task.unwrap_or_default(), &**run));
-            }
-            _ => {}
+        } else {
+            children.push((outer.unwrap_or_default(), object));
         }
     }
-    task_runs
+    children
 }
 
 /// Returns whether a TaskRun has a workspace backed by a volume or directory. On a Kubernetes

@@ -3,7 +3,7 @@
 //! Only runs with a [`RunContext`] get the keys that describe the run and its tasks. The events of
 //! other runs stay exactly as older releases have stored them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use tenon_tekton::budget::Budget;
@@ -67,6 +67,12 @@ pub struct RunContext {
     /// Whether the run belongs to `tenon run`, which deletes the snapshots of claims when it exits.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_local: bool,
+    /// For a local run, the names of the claims of the machine that it can use.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub local_claims: BTreeSet<String>,
+    /// The names of the PersistentVolumeClaims in the run's files. They are created if necessary.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub defined_claims: BTreeSet<String>,
     /// The warnings from the submission of the run, which `run-start` includes.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<RunWarning>,
@@ -111,6 +117,11 @@ impl Submission {
     /// See [`RunContext::generation`].
     pub fn generation(&self) -> Option<u32> {
         self.context.as_ref()?.generation
+    }
+
+    /// See [`RunContext::defined_claims`].
+    pub fn defined_claims(&self) -> BTreeSet<String> {
+        self.context.as_ref().map(|context| context.defined_claims.clone()).unwrap_or_default()
     }
 
     /// See [`RunContext::has_warm_caches`].
@@ -258,6 +269,18 @@ impl RunDescription {
 
     pub(crate) fn is_local(&self) -> bool {
         self.context.is_local
+    }
+
+    pub(crate) fn has_local_claim(&self, name: &str) -> bool {
+        self.context.local_claims.contains(name)
+    }
+
+    pub(crate) fn defines_claim(&self, name: &str) -> bool {
+        self.context.defined_claims.contains(name)
+    }
+
+    pub(crate) fn parent_run(&self) -> Option<RunId> {
+        self.origin.parent_run
     }
 
     pub(crate) fn project(&self) -> Option<&str> {

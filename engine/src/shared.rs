@@ -4,8 +4,7 @@
 //! Like the claim of a single run ([`crate::claims`]), a shared claim has one home agent at a time.
 //! A run *holds* the claim from the time when one of its attempts waits for an agent until the run
 //! has ended. During this time, the claim cannot be removed. The name of a claim therefore has the
-//! same meaning for the whole run. If a run already uses its own claim, it ignores a shared claim
-//! that is created later with the same name. A `volumeClaimTemplate` never refers to a shared claim.
+//! same meaning for the whole run. A `volumeClaimTemplate` never refers to a shared claim.
 //!
 //! Depending on its origin, a run gets a private copy of a shared claim instead, which is then the
 //! run's own claim.
@@ -13,6 +12,7 @@
 //! Agents store each home of a shared claim in its own directory, which is named after a unique ID.
 //! Old directories are therefore never reused by mistake, and can be deleted at any time.
 
+mod binding;
 mod lost;
 mod unsaved;
 
@@ -53,11 +53,11 @@ pub struct SharedClaim {
     /// snapshot. `None` if no task has used the claim yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub place: Option<Claim>,
-    /// Set if the files are lost, until they return or a task has written new ones.
+    /// Set if the files are lost, until they return or an agent has saved its copy again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost: Option<LostFiles>,
     /// A repository whose main branch has reserved the claim; there can be others. While this is
-    /// set, manual runs get a private copy of the claim.
+    /// set, manual runs can only read a copy of the claim.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reserved_by: Option<String>,
     /// The decision of each main-branch pipeline that has used the claim, by `REPOSITORY PIPELINE`.
@@ -74,6 +74,8 @@ pub struct SharedClaim {
     kept: BTreeSet<UnusedDirectory>,
 }
 
+/// The maximum number of shared claims in a namespace.
+pub const MAX_CLAIMS: usize = 1000;
 /// The maximum number of pipelines whose decisions a claim remembers.
 const MAX_DECISIONS: usize = 1_000;
 
@@ -104,14 +106,15 @@ impl SharedClaim {
         self.place.as_ref().map(|place| ClaimLocation {
             agent: place.home.clone(),
             used: self.is_used(),
-            unsaved: place.files == Files::AtHome,
+            unsaved: place.files == Files::AtHome || self.home_of_lost_files().is_some(),
             saved: place.snapshot().is_some(),
         })
     }
 
     /// Returns whether a task that uses the PersistentVolumeClaim can run on this agent.
     pub(crate) fn allows(&self, agent: &str) -> bool {
-        self.seat().is_none_or(|seat| seat.agent == agent || !seat.is_bound())
+        let can_move = |place: &Claim| !self.is_used() && place.files != Files::AtHome;
+        self.place.as_ref().is_none_or(|place| place.home == agent || can_move(place))
     }
 
     /// Returns the ID under which an agent stores the claim's directory. The ID depends on `moves`,
@@ -172,7 +175,7 @@ pub enum RemoveClaimError {
 /// A change in a run that can affect shared PersistentVolumeClaims.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum ClaimChange {
-    /// The TaskRun with this index has begun to wait for an agent.
+    /// The TaskRun with this index has begun to wait for an agent, and no check binds its claims.
     Waits(usize),
     /// The TaskRun with this index was assigned to this agent.
     Takes(usize, String),
@@ -312,8 +315,8 @@ impl SharedClaims {
         }
     }
 
-    /// Resolves each claim name of a waiting attempt to either a shared PersistentVolumeClaim or
-    /// the run's own claim. The binding holds for the rest of the run.
+    /// Like [`SharedClaims::bind`] for all claims of an attempt, but a missing claim becomes the run's
+    /// own. Used for delegated runs, and for runs before generation 18.
     fn bind_claim_names(&mut self, run: &mut Run, index: usize, of_parent: Option<&RunClaims>) {
         let needs = run.task_runs[index].requirements().clone();
         for name in &needs.claims {
@@ -343,14 +346,45 @@ impl SharedClaims {
                 run.claims.add_copy(key, parent_copy.or(claim.place.as_ref()));
                 continue;
             }
-            self.change(&key, |claim| {
-                claim.holders.entry(id).or_default();
-                if let Some(main) = origin.filter(|origin| origin.is_main_branch) {
-                    claim.reserve(main, run);
-                }
-            });
-            self.held.entry(id).or_default().insert(key);
+            self.hold(run, key);
         }
+    }
+
+    /// Lets a run use a shared claim until it has ended.
+    fn hold(&mut self, run: &Run, key: String) {
+        self.change(&key, |claim| {
+            claim.holders.entry(run.id()).or_default();
+            if let Some(main) = run.materials.origin.as_ref().filter(|origin| origin.is_main_branch)
+            {
+                claim.reserve(main, run);
+            }
+        });
+        self.held.entry(run.id()).or_default().insert(key);
+    }
+
+    /// Adds an empty claim with a key that no claim has.
+    fn create(&mut self, time: Time, key: String, saves: Option<bool>) {
+        let made = time.clamp_to_valid();
+        let millis = u64::try_from(made.0).unwrap_or_default();
+        // The lower 40 bits are reserved for the number of moves, which [`SharedClaim::owner`]
+        // adds.
+        let id = RunId(ulid::Ulid::from_parts(millis, u128::from(self.made) << 40));
+        let claim = SharedClaim {
+            id,
+            made,
+            saves,
+            used: None,
+            bytes: None,
+            place: None,
+            lost: None,
+            reserved_by: None,
+            decisions: BTreeMap::new(),
+            holders: BTreeMap::new(),
+            kept: BTreeSet::new(),
+        };
+        self.claims.insert(key, claim);
+        self.made += 1;
+        self.changed = true;
     }
 }
 
@@ -411,31 +445,9 @@ impl Engine {
     pub fn make_claim(&mut self, time: Time, namespace: &str, name: &str, saves: Option<bool>) {
         let key = claim_key(namespace, name);
         let known = self.shared.change(&key, |claim| claim.saves = saves.or(claim.saves));
-        if known.is_some() {
-            return;
+        if known.is_none() {
+            self.shared.create(time, key, saves);
         }
-        let made = time.clamp_to_valid();
-        let millis = u64::try_from(made.0).unwrap_or_default();
-        let shared = &mut self.shared;
-        // The lower 40 bits are reserved for the number of moves, which [`SharedClaim::owner`]
-        // adds.
-        let id = RunId(ulid::Ulid::from_parts(millis, u128::from(shared.made) << 40));
-        let claim = SharedClaim {
-            id,
-            made,
-            saves,
-            used: None,
-            bytes: None,
-            place: None,
-            lost: None,
-            reserved_by: None,
-            decisions: BTreeMap::new(),
-            holders: BTreeMap::new(),
-            kept: BTreeSet::new(),
-        };
-        shared.claims.insert(key, claim);
-        shared.made += 1;
-        shared.changed = true;
     }
 
     /// Removes the shared PersistentVolumeClaim with this name. Fails if the claim does not have

@@ -242,20 +242,30 @@ impl<'t> MissingSecret<'t> {
     }
 }
 
-/// Says what happens to a task whose claim does not exist, and how to create the claim.
-pub fn describe_missing_claim(name: &str, namespace: &str) -> String {
-    // People paste the command, and a payload can have chosen the name.
+/// Returns a name for a command that people paste, or a placeholder if it is unsafe in a shell. A
+/// payload can have chosen the name.
+pub(crate) fn as_argument(name: &str) -> &str {
     let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-.".contains(&byte));
-    let argument = if is_plain && !name.starts_with('-') { name } else { "NAME" };
+    if is_plain && !name.starts_with('-') { name } else { "NAME" }
+}
+
+/// Says that a task cannot start because its claim does not exist, and how to create the claim.
+pub fn describe_missing_claim(name: &str, namespace: &str) -> String {
     format!(
-        "claim {name:?} has not been created, so the run uses a temporary directory, and later runs \
-         do not get its files; to keep them: tenon claims create {argument} -n {namespace}"
+        "claim {name:?} has not been created, so its tasks cannot start: run `tenon claims create {} \
+         -n {namespace}`, or bind a volumeClaimTemplate if only this run needs the files",
+        as_argument(name)
     )
 }
 
-/// Says what happens to a task whose ServiceAccount does not exist.
+/// Says that a task cannot start because its ServiceAccount does not exist, and how to create it.
 pub fn describe_missing_service_account(name: &str) -> String {
-    format!("serviceaccount {name:?} not found: the tasks run without its credentials")
+    format!(
+        "serviceaccount {name:?} not found, so its tasks cannot start: create it in the run's \
+         namespace with `kubectl create serviceaccount {}`, add it to the run's files, or remove \
+         serviceAccountName",
+        as_argument(name)
+    )
 }
 
 #[cfg(test)]

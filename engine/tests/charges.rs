@@ -54,6 +54,8 @@ fn submission_with(tasks: Vec<Value>) -> Value {
         },
     }));
     run.context.get_or_insert_default().has_warm_caches = true;
+    run.context.get_or_insert_default().defined_claims = ["c".to_owned()].into();
+    run.service_accounts.insert("a".to_owned(), tenon_tekton::k8s::ServiceAccount::default());
     let error = Some("not found".to_owned());
     let missing = ResolvedReference { what: "it".to_owned(), error, ..Default::default() };
     run.resolved.insert(r#"["Task","hub",{"name":"missing"}]"#.to_owned(), missing);

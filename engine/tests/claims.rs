@@ -198,7 +198,10 @@ fn a_task_waits_while_its_claims_are_in_use_on_different_agents() {
         writer("b", &["v"], json!({})),
         writer("both", &["w", "v"], json!({})),
     ];
-    let mut sim = Sim::new(sharing(tasks, vec![]));
+    let mut submission = sharing(tasks, vec![]);
+    // A pull request gets its own directory for a claim that only its files define.
+    submission.context.get_or_insert_default().defined_claims = ["v".to_owned()].into();
+    let mut sim = Sim::new(super::origins::with(super::origins::pull_request(1), submission));
     sim.place("pr-a", "x");
     sim.place("pr-b", "y");
     let needs = sim.needs("both");
@@ -517,7 +520,10 @@ fn a_rerun_starts_with_the_files_that_its_tasks_started_with() {
         ("a a=1 b c b=2 c=gone f f!4", "a 1"),
     ] {
         for claim in ["w", "volume"] {
-            let rerun = rerun_after(&forked_pipeline(claim), story);
+            let mut submission = forked_pipeline(claim);
+            submission.context.get_or_insert_default().defined_claims = [claim.to_owned()].into();
+            submission.origin = Some(Box::new(super::origins::pull_request(1)));
+            let rerun = rerun_after(&submission, story);
             assert_eq!(describe_rerun(&rerun), expected, "{claim}: {story}");
         }
     }

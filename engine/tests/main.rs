@@ -26,6 +26,7 @@ mod origins;
 mod path_lists;
 mod published_schema;
 mod random;
+mod required_objects;
 mod rerun;
 mod rerun_rows;
 mod resolved;

@@ -47,6 +47,12 @@ impl ClaimTest {
         self.engine.apply(Command::Submit { time: NOW, submission });
     }
 
+    fn submit_with_generation_17(&mut self, run: u128) {
+        let mut submission = Box::new(build(run));
+        submission.context.get_or_insert_default().generation = Some(17);
+        self.engine.apply(Command::Submit { time: NOW, submission });
+    }
+
     fn make(&mut self) -> RunId {
         self.engine.make_claim(NOW, "default", "cache", None);
         self.claim().id
@@ -217,9 +223,9 @@ fn a_claim_in_use_cannot_be_removed_and_a_new_one_has_a_new_id() {
 }
 
 #[test]
-fn a_claim_name_has_the_same_meaning_during_the_whole_run() {
+fn a_run_of_generation_17_keeps_the_directory_that_replaces_its_missing_claim() {
     let mut fleet = ClaimTest::default();
-    fleet.submit(1);
+    fleet.submit_with_generation_17(1);
     fleet.make();
     fleet.submit(2);
     assert!(fleet.place(1, "x") && fleet.place(2, "y"));
@@ -317,28 +323,32 @@ fn the_scheduler_places_all_users_of_a_claim_on_one_agent() {
 }
 
 impl ClaimTest {
-    /// Executes a run that leaves the snapshot `leaves`. Returns the files that it found.
-    fn execute(&mut self, submission: Submission, leaves: &str) -> Files {
+    /// Executes a run that leaves the snapshot `leaves`. Returns the files that it found, or
+    /// `None` if its task was refused.
+    fn execute(&mut self, submission: Submission, leaves: &str) -> Option<Files> {
         let run = submission.run_id.0.0;
         self.engine.apply(Command::Submit { time: NOW, submission: Box::new(submission) });
+        if self.engine.outcome(id(run)).is_some() {
+            return None;
+        }
         assert!(self.place(run, "a"));
         let found = self.uses(run).files;
         self.ends(run, Some(leaves));
-        found
+        Some(found)
     }
 }
 
 #[test]
-fn pull_requests_and_manual_runs_get_a_private_copy_of_a_claim_of_the_main_branch() {
+fn neither_pull_requests_nor_manual_runs_change_a_claim_of_the_main_branch() {
     let mut test = ClaimTest::default();
     test.make();
-    let saved = |snapshot: &str| Files::Saved(snapshot.to_owned());
+    let saved = |snapshot: &str| Some(Files::Saved(snapshot.to_owned()));
     let mut execute = |run, origin, leaves| test.execute(origins::with(origin, build(run)), leaves);
 
-    assert_eq!(execute(1, origins::manual(), "seed"), Files::None);
+    assert_eq!(execute(1, origins::manual(), "seed"), Some(Files::None));
     assert_eq!(execute(2, origins::fork(7), "fork"), saved("seed"));
     assert_eq!(execute(3, origins::main_branch(), "main"), saved("seed"));
-    assert_eq!(execute(4, origins::manual(), "manual"), saved("main"));
+    assert_eq!(execute(4, origins::manual(), "manual"), None);
     assert_eq!(execute(5, origins::pull_request(8), "request"), saved("main"));
     assert_eq!(execute(6, origins::main_branch(), "main"), saved("main"));
 }
@@ -436,5 +446,5 @@ fn the_nested_run_of_a_pull_request_starts_with_the_files_of_its_parent() {
     test.execute(origins::with(origins::main_branch(), build(1)), "main");
     test.execute(origins::with(origins::pull_request(7), build(2)), "parent");
     let nested = origins::with(origins::pull_request(7).for_nested_run(id(2)), build(3));
-    assert_eq!(test.execute(nested, "nested"), Files::Saved("parent".to_owned()));
+    assert_eq!(test.execute(nested, "nested"), Some(Files::Saved("parent".to_owned())));
 }

@@ -384,6 +384,7 @@ fn an_ignored_workspace_is_not_filtered_unless_it_shares_its_claim() {
             "pipelineSpec": {"workspaces": names, "tasks": [made]},
         }));
         run.context.get_or_insert_default().has_warm_caches = true;
+        run.context.get_or_insert_default().defined_claims = ["tools".to_owned()].into();
         let mut sim = Sim::new(run);
         let attempt = sim.start_next();
         let filtered = sim.engine.inputs_request(&attempt).unwrap().volumes;

@@ -107,6 +107,10 @@ spec:
 #:  "status": "True",
 #:  "fields": {"/spec/serviceAccountName": "builder"},
 #:  "log": ["^a,$"]}
+apiVersion: v1
+kind: ServiceAccount
+metadata: {name: builder}
+---
 apiVersion: tekton.dev/v1
 kind: TaskRun
 metadata: {name: defaults}

@@ -34,6 +34,14 @@ spec:
 #= v1beta1-pipelinerun-fields
 #: {"status": "True",
 #:  "log": ["^a=task$", "^b=pod$"]}
+apiVersion: v1
+kind: ServiceAccount
+metadata: {name: sa1}
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata: {name: sa2}
+---
 apiVersion: tekton.dev/v1beta1
 kind: PipelineRun
 metadata: {name: vb}

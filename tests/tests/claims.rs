@@ -3,9 +3,11 @@
 use std::fs;
 use std::path::PathBuf;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use tenon_tests::fleet::Fleet;
 use tenon_tests::{CommandOutput, KillOnPanic, Tenon, finish, wait_until};
+
+use super::kubernetes_client::Client;
 
 const SHORT: [&str; 4] = ["--lease-ms", "2000", "--lease-margin-ms", "1000"];
 
@@ -37,6 +39,12 @@ fn lines(said: &CommandOutput) -> Vec<String> {
     said.log().iter().map(|line| line.trim().to_owned()).collect()
 }
 
+#[track_caller]
+fn assert_missing(output: &CommandOutput) {
+    let text = format!("{}{}", output.stdout, output.stderr);
+    assert!(output.code != 0 && text.contains("tenon claims create cache"), "{output:?}");
+}
+
 /// The directories in which an agent keeps claims.
 fn kept(fleet: &Fleet, agent: &str) -> Vec<PathBuf> {
     let runs = fleet.tenon.state_dir().join("agents").join(agent).join("runs");
@@ -48,10 +56,10 @@ fn kept(fleet: &Fleet, agent: &str) -> Vec<PathBuf> {
 fn a_cache_is_there_for_the_next_run_and_goes_where_it_runs() {
     let mut fleet = Fleet::start_on(Tenon::host(), 1, &SHORT);
     let run = |fleet: &Fleet, name| lines(&fleet.run(&build(name, ":"), &["-o", "json"]).expect(0));
-    assert_eq!(run(&fleet, "before"), ["before"]);
+    assert_missing(&fleet.run(&build("before", ":"), &[]));
     let made = fleet.json(&["claims", "create", "cache"]);
     assert_eq!((&made["state"], &made["namespace"]), (&"empty".into(), &"default".into()));
-    assert_eq!(run(&fleet, "one"), ["one"], "a run's own directory went with it");
+    assert_eq!(run(&fleet, "one"), ["one"]);
     assert_eq!(run(&fleet, "two"), ["one two"]);
     let claim = fleet.json(&["claims", "show", "cache"]);
     assert_eq!((&claim["state"], &claim["agent"]), (&"saved".into(), &"a1".into()));
@@ -108,7 +116,7 @@ fn a_claim_that_a_run_holds_stays_and_others_wait_for_its_agent() {
 fn runs_of_this_machine_share_a_claim_that_was_made() {
     let tenon = Tenon::host();
     let run = |name| lines(&tenon.run(&build(name, ":"), &["-o", "json"]).expect(0));
-    assert_eq!((run("one"), run("two")), (vec!["one".to_owned()], vec!["two".to_owned()]));
+    assert_missing(&tenon.run(&build("one", ":"), &[]));
     tenon.tenon(&["claims", "create", "cache"]).expect(0);
     assert_eq!(run("three"), ["three"]);
     assert_eq!(run("four"), ["three four"]);
@@ -117,7 +125,7 @@ fn runs_of_this_machine_share_a_claim_that_was_made() {
     let path = listed[0]["path"].as_str().unwrap();
     assert_eq!(fs::read_to_string(format!("{path}/builds")).unwrap(), "three\nfour\n");
     tenon.tenon(&["claims", "remove", "cache"]).expect(0);
-    assert_eq!(run("five"), ["five"]);
+    assert_missing(&tenon.run(&build("five", ":"), &[]));
     tenon.tenon(&["claims", "remove", "cache"]).expect(2);
     tenon.tenon(&["claims", "create", "../cache"]).expect(2);
 }
@@ -137,4 +145,71 @@ fn a_flag_creates_its_claim_on_first_use() {
         assert_eq!(lines(&first), ["1"]);
         assert_eq!(lines(&second), ["2"]);
     }
+}
+
+#[test]
+fn a_claim_in_the_files_is_created_and_keeps_its_files() {
+    let fleet = Fleet::start_on(Tenon::host(), 1, &SHORT);
+    let claim = "apiVersion: v1\nkind: PersistentVolumeClaim\nmetadata: {name: cache}\n---\n";
+    let here = |files: &str| fleet.tenon.run(files, &["-o", "json"]);
+    let there = |files: &str| fleet.run(files, &["-o", "json"]);
+    for run in [&here as &dyn Fn(&str) -> CommandOutput, &there] {
+        assert_eq!(lines(&run(&format!("{claim}{}", build("one", ":"))).expect(0)), ["one"]);
+        assert_eq!(lines(&run(&build("two", ":")).expect(0)), ["one two"]);
+    }
+}
+
+#[test]
+fn a_nested_run_reads_and_changes_the_workspace_of_its_parent() {
+    let workspaces = json!([{"name": "w"}]);
+    let task = |name: &str, after: &[&str], spec: Value| json!({"name": name, "runAfter": after, "workspaces": workspaces, "taskSpec": spec});
+    let appends = |name: &str, after: &[&str]| {
+        let script = format!("cd $(workspaces.w.path); echo {name} >> all; echo $(cat all)");
+        let steps = json!([{"name": "s", "image": "x", "script": script}]);
+        task(name, after, json!({"workspaces": workspaces, "steps": steps}))
+    };
+    let nests = |name: &str, after: &[&str]| {
+        let inner = json!({"workspaces": workspaces, "tasks": [appends(name, &[])]});
+        let spec =
+            json!({"apiVersion": "tenon.dev/v1", "kind": "Run", "spec": {"pipelineSpec": inner}});
+        task(name, after, spec)
+    };
+    let tasks = [nests("a", &[]), appends("b", &["a"]), nests("c", &["b"]), appends("d", &["c"])];
+    let fleet = Fleet::start_on(Tenon::host(), 1, &SHORT);
+    for is_separate in ["false", "true"] {
+        let run = json!({
+            "apiVersion": "tekton.dev/v1",
+            "kind": "PipelineRun",
+            "metadata": {"generateName": "outer-", "annotations": {"tenon.dev/separate-workspaces": is_separate}},
+            "spec": {
+                "workspaces": [{"name": "w", "volumeClaimTemplate": {"spec": {}}}],
+                "pipelineSpec": {"workspaces": workspaces, "tasks": tasks},
+            },
+        });
+        let (files, args) = (run.to_string(), ["-o", "json"]);
+        for output in [fleet.tenon.run(&files, &args), fleet.run(&files, &args)] {
+            let log = lines(&output.expect(0));
+            assert!(log.contains(&"a b c d".to_owned()), "separate: {is_separate}, {log:?}");
+        }
+    }
+}
+
+#[test]
+fn a_rerun_gets_the_service_account_that_its_run_has_lacked() {
+    let fleet = Fleet::start_on(Tenon::host(), 1, &SHORT);
+    let files = "apiVersion: tekton.dev/v1\nkind: TaskRun\nmetadata: {generateName: publish-}\n\
+                 spec: {serviceAccountName: robot, taskSpec: {steps: [{image: x, script: 'true'}]}}\n";
+    fleet.tenon.run(files, &[]).expect(0);
+    let refused = fleet.run(files, &["-o", "json"]);
+    assert!(
+        refused.code != 0 && refused.stdout.contains("[service-account/missing]"),
+        "{refused:?}"
+    );
+
+    let account =
+        json!({"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "robot"}});
+    let (path, headers) =
+        ("/api/v1/namespaces/default/serviceaccounts", "Content-Type: application/json\r\n");
+    Client::new(&fleet.coordinators[0].url).ask("POST", path, headers, &account.to_string());
+    fleet.ask(&["runs", "rerun", "latest"]).expect(0);
 }

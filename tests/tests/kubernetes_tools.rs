@@ -281,7 +281,7 @@ fn tkn_waits_for_the_pod_of_a_run_that_no_agent_can_take_yet() {
         &client,
         "taskruns",
         r#"{"apiVersion": "tekton.dev/v1", "kind": "TaskRun", "metadata": {"name": "early"},
-        "spec": {"podTemplate": {"nodeSelector": {"disk": "ssd"}}, "serviceAccountName": "nobody",
+        "spec": {"podTemplate": {"nodeSelector": {"disk": "ssd"}},
             "taskSpec": {"steps": [{"name": "a", "image": "busybox", "script": "echo at last"}]}}}"#,
     );
     let named = client

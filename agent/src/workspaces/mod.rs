@@ -479,8 +479,8 @@ impl ClaimError {
                 codes::INFRA_WORKSPACE_LOST,
                 format!(
                     "the files of workspace {claim} are lost, because only this agent had a copy: \
-                     repeat the tasks that created them; a claim in `tenon claims list` starts \
-                     empty instead"
+                     repeat the tasks that created them; if it is in `tenon claims list`, remove \
+                     the claim and create it again"
                 ),
             ),
             ClaimError::NoStore => infra(

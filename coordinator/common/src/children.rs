@@ -1,5 +1,5 @@
 //! Runs that are started by a task of another run (kind `Run` of `tenon.dev/v1`). Such a run uses
-//! the documents, Secrets and ConfigMaps of its parent. Otherwise, it is a normal run.
+//! the documents, Secrets, ConfigMaps and claims of its parent. Otherwise, it is a normal run.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -134,6 +134,7 @@ pub fn prepare(
         commit: parent.context.as_ref().and_then(|context| context.commit.clone()),
         parent: Some(ParentTask { run: parent.run_id, task: task.to_owned() }),
         inline_name: parent.pipeline_name().map(|name| child_name(&name, &format!("-{task}"))),
+        defined_claims: parent.defined_claims(),
         ..RunContext::default()
     }));
     if has_placeholders {

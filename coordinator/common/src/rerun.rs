@@ -7,7 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use tenon_engine::rerun::{Rerun, RerunError, has_volume, is_read_only, task_runs_by_task};
+use tenon_engine::rerun::{
+    Rerun, RerunError, has_volume, is_read_only, run_starters_by_task, task_runs_by_task,
+};
 use tenon_engine::{RunId, RunObject, Submission};
 use tenon_intake::{COPIED, PreparedRun, RunMaterials, uses_workspace};
 use tenon_replica::{history, masking};
@@ -78,6 +80,15 @@ impl StoredRunInput {
             // The task that has written the files runs again, and so do its dependents.
             let is_reading_row = rerun.rows.contains_key(task) && is_read_only(task_run);
             if is_lost && has_succeeded(task_run) && !is_reading_row {
+                not_kept.insert(task.to_owned());
+            }
+        }
+        for (task, starter) in run_starters_by_task(&objects) {
+            let bindings = &starter.spec.workspaces;
+            let mut volumes = bindings.iter().filter_map(|bound| bound.csi.as_ref());
+            let is_lost = volumes.any(|volume| copies.contains(&volume))
+                || uses_deleted_claim(&json!(bindings), &self.claims);
+            if is_lost && (rerun.keep.contains_key(task) || rerun.rows.contains_key(task)) {
                 not_kept.insert(task.to_owned());
             }
         }

@@ -240,7 +240,6 @@ pub const NOT_FOUND_TOKEN: &str = "not-found/token"; // The token does not exist
 pub const NOT_FOUND_WEBHOOK: &str = "not-found/webhook"; // The repository does not exist, or the request lacks its signature.
 pub const NOT_FOUND_WORKSPACE: &str = "not-found/workspace"; // The run has no such workspace, or its files are not available.
 pub const ORIGIN_LABELS_IGNORED: &str = "origin/labels-ignored"; // A label does not assign a manual run to a repository.
-pub const ORIGIN_PRIVATE_CLAIM: &str = "origin/private-claim"; // The run gets a private copy of a claim that a main branch uses.
 pub const OVERLOADED_ANONYMOUS: &str = "overloaded/anonymous"; // Requests without authentication have used up their memory budget.
 pub const OVERLOADED_CLIENT: &str = "overloaded/client"; // The requests or unread responses of this client have used up its memory budget.
 pub const OVERLOADED_DELIVERIES: &str = "overloaded/deliveries"; // A repository or listener has too many unfinished webhook deliveries.

@@ -119,6 +119,8 @@ pub(crate) struct RunSubmitter {
     key: SealKey,
     /// The directory of the project to which all runs belong.
     project: Option<String>,
+    /// The keys of the machine's claims that the runs can use, in the form `namespace/name`.
+    claims: Arc<[String]>,
     outcome_senders: OutcomeSenders,
 }
 
@@ -249,7 +251,8 @@ impl LocalCoordinator {
         sessions.spawn(tenon_common::merges::serve(users.clone(), move |job| {
             merged.clone().merge(job)
         }));
-        let runner = RunSubmitter { users, key, project, outcome_senders };
+        let claims = options.claims.keys().cloned().collect();
+        let runner = RunSubmitter { users, key, project, claims, outcome_senders };
         let child_runs = ChildRuns::default();
         let sessions = Mutex::new(sessions);
         Ok(LocalCoordinator {
@@ -392,11 +395,14 @@ impl RunSubmitter {
     pub(crate) async fn submit(&self, mut prepared: PreparedRun) -> Result<RunHandle> {
         let namespace = &prepared.submission.run.metadata().namespace;
         let origin = VerifiedOrigin::manual(namespace, Starter::new(StarterKind::Anonymous, ""));
+        let prefix = format!("{namespace}/");
+        let claims = self.claims.iter().filter_map(|key| key.strip_prefix(&prefix));
         prepared.submission.origin = Some(Box::new(origin));
         let context = prepared.submission.context.get_or_insert_default();
         context.has_warm_caches = true;
         context.generation = Some(tenon_replica::command::GENERATION);
         context.is_local = true;
+        context.local_claims = claims.map(str::to_owned).collect();
         context.project.clone_from(&self.project);
         let (done, finished) = oneshot::channel();
         let run_id = prepared.submission.run_id;

@@ -1,7 +1,5 @@
 //! The persistent claims of a namespace, as returned by the API.
 
-use std::collections::BTreeSet;
-
 use tenon_engine::{SharedClaim, Time};
 use tenon_fault::Result;
 use tenon_proto::control::v1::Claim;
@@ -21,19 +19,6 @@ impl Handle {
             claims.map(|(key, claim)| to_api_claim(it, key, claim)).collect()
         };
         self.query_blocking(all).ok_or_else(stopping_error)
-    }
-
-    /// Returns the shared claims among `keys` that a main branch has reserved, each with the name of
-    /// the repository.
-    pub async fn find_reserved_claims(&self, keys: BTreeSet<String>) -> Vec<(String, String)> {
-        let find = move |coordinator: &tenon_replica::Coordinator| {
-            let claims = coordinator.replica().engine().shared_claims();
-            let named = claims.filter(|(key, _)| keys.contains(*key));
-            let reserved =
-                named.filter_map(|(key, claim)| Some((key.to_owned(), claim.reserved_by.clone()?)));
-            reserved.collect::<Vec<_>>()
-        };
-        self.query(find).await.unwrap_or_default()
     }
 }
 

@@ -35,6 +35,7 @@ use super::results::SearchIndex;
 use super::snapshot_access::parse_snapshots;
 use crate::agents::shells::Shells;
 use crate::object_cache::ObjectCache;
+use crate::runs::manual_runs::find_origin_warning;
 use crate::runs::submission::{
     create_idempotency_key, keep_warnings, parse_cache_mode, prepare_run,
 };
@@ -182,7 +183,7 @@ impl Api {
         let namespace = tenon_replica::history::namespace_of(&prepared.submission);
         context.caller.add_audit_detail(format!("namespace {namespace}"));
         context.caller.check_namespace(&namespace)?;
-        warnings.extend(self.origin_warnings(&prepared.submission).await);
+        warnings.extend(find_origin_warning(&prepared.submission));
         keep_warnings(&warnings, &mut prepared.submission);
         let origin = self.manual_origin(&context.caller, &namespace);
         let snapshots = parse_snapshots(prepared.submission.snapshots());

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use tenon_engine::command::{RunObject, Submission};
+use tenon_engine::run_context::RunContext;
 use tenon_engine::task_cache::recipe::MODE;
 use tenon_engine::{RunId, trace_state};
 use tenon_tekton::duration::GoDuration;
@@ -76,6 +77,15 @@ pub(super) fn create_submission(
     run_id: RunId,
     run: RunObject,
 ) -> Submission {
+    let claims = objects_by_name(bundle, |object| {
+        matches!(object, Object::PersistentVolumeClaim(_)).then_some(())
+    });
+    let context = (!claims.is_empty()).then(|| {
+        Box::new(RunContext {
+            defined_claims: claims.into_keys().collect(),
+            ..RunContext::default()
+        })
+    });
     Submission {
         run_id,
         run,
@@ -103,7 +113,7 @@ pub(super) fn create_submission(
         resolved: BTreeMap::new(),
         to_resolve: false,
         materials_size: None,
-        context: None,
+        context,
         delegated: false,
         origin: None,
     }

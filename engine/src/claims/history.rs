@@ -162,6 +162,10 @@ pub(crate) struct History {
     /// The snapshot with which the claim was created.
     initial: Option<String>,
     layers: Vec<Layer>,
+    /// For a nested run, the indexes that the first layers have in the history of its parent. All
+    /// tasks start with these layers.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    inherited: Vec<usize>,
     merges: Vec<Merge>,
     /// The merge with which each task has started, by the name of the task in events.
     starts: BTreeMap<String, usize>,
@@ -183,7 +187,7 @@ impl History {
 
     /// Lets a task start with the layers of the tasks that `depends_on` selects by their names.
     pub fn start_task(&mut self, task: &str, depends_on: impl Fn(&str) -> bool) -> usize {
-        let merge = self.request(self.select(|_, writer| depends_on(&writer.task)));
+        let merge = self.request(self.select_with_inherited(|writer| depends_on(&writer.task)));
         self.starts.insert(task.to_owned(), merge);
         merge
     }
@@ -288,7 +292,31 @@ impl History {
 
     /// Returns the history with which a rerun starts. It has the layers of the kept writers.
     pub fn for_rerun(&self, is_kept: impl Fn(&Writer) -> bool) -> History {
-        let kept: Vec<usize> = self.select(|_, writer| is_kept(writer)).iter().collect();
+        self.with_layers(&Vec::from_iter(self.select(|_, writer| is_kept(writer)).iter()))
+    }
+
+    /// Returns the history with which a nested run starts. It has the layers of the selected writers.
+    pub fn for_nested_run(&self, is_selected: impl Fn(&Writer) -> bool) -> History {
+        let inherited: Vec<usize> = self.select_with_inherited(is_selected).iter().collect();
+        let history = self.with_layers(&inherited);
+        History { inherited, ..history }
+    }
+
+    /// Adds the layers that a nested run has written. `as_own` converts each of its writers.
+    pub fn adopt_layers(&mut self, nested: &History, as_own: impl Fn(&Writer) -> Writer) {
+        let (first, count) = (self.layers.len(), nested.inherited.len());
+        let index_here = |index: usize| {
+            nested.inherited.get(index).copied().unwrap_or_else(|| first + index - count)
+        };
+        self.layers.extend(nested.layers.iter().skip(count).map(|layer| Layer {
+            writer: as_own(&layer.writer),
+            seen: layer.seen.iter().map(index_here).collect(),
+            ..layer.clone()
+        }));
+    }
+
+    /// Returns a history without merges that has the layers with these sorted indexes.
+    fn with_layers(&self, kept: &[usize]) -> History {
         let layers = kept.iter().map(|index| {
             let layer = &self.layers[*index];
             let seen =
@@ -307,6 +335,10 @@ impl History {
 
     fn layers_of(&self, merge: usize) -> LayerSet {
         self.merges.get(merge).map(|merge| merge.layers.clone()).unwrap_or_default()
+    }
+
+    fn select_with_inherited(&self, is_selected: impl Fn(&Writer) -> bool) -> LayerSet {
+        self.select(|index, writer| index < self.inherited.len() || is_selected(writer))
     }
 
     fn select(&self, is_selected: impl Fn(usize, &Writer) -> bool) -> LayerSet {

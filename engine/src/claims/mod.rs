@@ -32,6 +32,8 @@ pub(crate) use history::{History, Writer};
 /// The annotation of a nested run that lists its parent's `volumeClaimTemplate` claims, separated by
 /// commas. The nested run binds them by name, and could otherwise mistake them for shared claims.
 pub const PRIVATE_CLAIMS: &str = "tenon.dev/private-claims";
+/// The annotation of a nested run with the name of the CustomRun that started it.
+pub const PARENT_CUSTOM_RUN: &str = "tenon.dev/parent-custom-run";
 
 /// Where the files of a PersistentVolumeClaim can be found: in a snapshot, only on one agent, or
 /// nowhere, because it has no files yet.
@@ -87,6 +89,12 @@ pub struct Claim {
     /// Set if each task works on its own copy. `files` then only changes when the run ends.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) history: Option<Box<History>>,
+    /// The run above this one that has lent it the claim. Its tasks can have written the files.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lender: Option<RunId>,
+    /// The active nested runs to which this run has lent the claim.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) borrowers: BTreeSet<RunId>,
 }
 
 /// The values of a [`Claim`] before its latest move.
@@ -117,6 +125,9 @@ enum StoredClaim {
         previous: Option<PreviousHome>,
         reverted: Option<u64>,
         history: Option<Box<History>>,
+        lender: Option<RunId>,
+        #[serde(default)]
+        borrowers: BTreeSet<RunId>,
     },
 }
 
@@ -135,6 +146,8 @@ impl From<StoredClaim> for Claim {
                 previous,
                 reverted,
                 history,
+                lender,
+                borrowers,
             } => Claim {
                 home,
                 owner,
@@ -146,6 +159,8 @@ impl From<StoredClaim> for Claim {
                 previous,
                 reverted,
                 history,
+                lender,
+                borrowers,
             },
         }
     }
@@ -155,6 +170,12 @@ impl Claim {
     /// Creates a PersistentVolumeClaim that an agent will restore from a snapshot.
     pub(crate) fn from_snapshot(snapshot: &str) -> Claim {
         Claim { files: Files::Saved(snapshot.to_owned()), ..Claim::default() }
+    }
+
+    /// Returns this run's record of a claim, with the home and the files from that of another run.
+    pub(crate) fn at_location_of(&self, other: &Claim) -> Claim {
+        let (users, borrowers) = (self.users.clone(), self.borrowers.clone());
+        Claim { users, borrowers, lender: self.lender, ..other.clone() }
     }
 
     /// Returns the value of `moves` after the next move. No directory has had it before.
@@ -368,6 +389,15 @@ impl RunClaims {
         self.0.contains_key(key)
     }
 
+    pub(crate) fn insert(&mut self, key: String, claim: Claim) {
+        self.0.insert(key, claim);
+    }
+
+    /// Keeps only the claims whose names `is_kept` selects.
+    pub(crate) fn retain(&mut self, is_kept: impl Fn(&str) -> bool) {
+        self.0.retain(|key, _| is_kept(name_in_key(key)));
+    }
+
     /// Adds a PersistentVolumeClaim that no agent has used yet.
     pub(crate) fn add_unused(&mut self, key: String) {
         self.0.insert(key, Claim::default());
@@ -423,9 +453,8 @@ impl RunClaims {
     ) {
         for name in names {
             let claim = self.0.entry(claim_key(namespace, name)).or_default();
-            // The old directory is deleted with the run. If another run uses the same claim, each
-            // run has its own copy of the files from now on.
-            claim.move_to(agent, run, keeps_previous);
+            // The old directory is deleted with the run that owns it.
+            claim.move_to(agent, claim.lender.unwrap_or(run), keeps_previous);
             claim.users.insert(user);
         }
     }
@@ -464,16 +493,26 @@ pub(crate) fn private_claim_names(
     uid: &str,
     workspaces: &[WorkspaceBinding],
 ) -> BTreeSet<String> {
+    let of_templates = workspaces.iter().filter_map(|binding| {
+        Some(claim_name(binding.volume_claim_template.as_ref()?, &binding.name, uid))
+    });
+    of_templates.chain(claims_of_parents(metadata, workspaces)).collect()
+}
+
+/// Returns the names of the claims that a run binds, and that come from a template of a parent run.
+pub(crate) fn claims_of_parents(
+    metadata: &ObjectMeta,
+    workspaces: &[WorkspaceBinding],
+) -> BTreeSet<String> {
     let listed = metadata.annotations.get(PRIVATE_CLAIMS).into_iter();
-    let inherited: BTreeSet<&str> = listed.flat_map(|names| names.split(',')).collect();
-    let name_if_private = |binding: &WorkspaceBinding| match &binding.volume_claim_template {
-        Some(template) => Some(claim_name(template, &binding.name, uid)),
-        None => {
-            let name = &binding.persistent_volume_claim.as_ref()?.claim_name;
-            inherited.contains(name.as_str()).then(|| name.clone())
-        }
-    };
-    workspaces.iter().filter_map(name_if_private).collect()
+    let listed: BTreeSet<&str> = listed.flat_map(|names| names.split(',')).collect();
+    let by_name = workspaces.iter().filter(|binding| binding.volume_claim_template.is_none());
+    let bound = by_name.filter_map(|binding| binding.persistent_volume_claim.as_ref());
+    bound
+        .map(|claim| &claim.claim_name)
+        .filter(|name| listed.contains(name.as_str()))
+        .cloned()
+        .collect()
 }
 
 /// Returns the key under which a PersistentVolumeClaim is stored, in the form `namespace/name`.

@@ -25,6 +25,13 @@ use crate::taskrun::{TaskRunOutcome, TaskRunOutcomeKind, condition};
 use crate::work::{StopReason, Work};
 use crate::{AttemptId, Time, codes};
 
+impl CustomKind {
+    /// Returns whether tasks of this kind start a nested run.
+    pub(crate) fn starts_run(&self) -> bool {
+        self.api_version == TENON_API_VERSION && self.kind == "Run"
+    }
+}
+
 impl Run {
     pub(super) fn start_custom_run(
         &mut self,
@@ -56,9 +63,7 @@ impl Run {
         let budget = &self.materials.budget;
         budget.charge(&display_name(&state.task, &object.spec.params, budget))?;
         TaskPosition::charge(self.position_of(index).as_ref(), budget)?;
-        let kind = CustomKind::of(&object);
-        let starts_pipeline = kind.api_version == TENON_API_VERSION && kind.kind == "Run";
-        if starts_pipeline
+        if CustomKind::of(&object).starts_run()
             && self.header.has_generation_15_limits()
             && let Some(isolation) = requested_isolation(
                 &pipeline.object,
@@ -478,6 +483,9 @@ impl Run {
         event.reason = Some(verdict.reason.clone());
         event.message = non_empty(&verdict.message);
         event.duration_ms = Some((now.0 - start.0).max(0));
+        if self.requires_objects() && CustomKind::of(&state.object).starts_run() {
+            event.workspaces = self.describe_lent_claims(index);
+        }
         let has_succeeded = verdict.kind == TaskRunOutcomeKind::Succeeded;
         if !retry {
             event.task_duration_ms = Some((now.0 - begun.0).max(0));

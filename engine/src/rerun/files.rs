@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tenon_tekton::Object;
 use tenon_tekton::v1::TaskRun;
 
-use super::{Rerun, task_runs_by_task};
+use super::{Rerun, run_starters_by_task, task_runs_by_task};
 use crate::claims::{Claim, History};
 use crate::task_cache::CacheStatus;
 use crate::{Event, Kind, RunId};
@@ -41,6 +41,8 @@ struct ClaimUser {
     task_in_events: String,
     /// Whether the TaskRun may write, by the name of the claim.
     claims: BTreeMap<String, bool>,
+    /// Whether this is a CustomRun, whose nested run uses the claims.
+    is_nested: bool,
 }
 
 #[derive(Default)]
@@ -95,9 +97,24 @@ impl FileHistory {
                 task: task.to_owned(),
                 task_in_events: String::new(),
                 claims: find_claims(task_run),
+                is_nested: false,
             };
             (task_run.metadata.name.clone(), user)
         });
+        let users =
+            users.chain(run_starters_by_task(objects).into_iter().map(|(task, starter)| {
+                let bindings = starter.spec.workspaces.iter();
+                let bound = bindings.filter_map(|binding| binding.persistent_volume_claim.as_ref());
+                let user = ClaimUser {
+                    task: task.to_owned(),
+                    task_in_events: String::new(),
+                    claims: bound
+                        .map(|claim| (claim.claim_name.clone(), !claim.read_only))
+                        .collect(),
+                    is_nested: true,
+                };
+                (starter.metadata.name.clone(), user)
+            }));
         let inherited = earlier.iter().flat_map(|rerun| rerun.keep.keys().cloned()).collect();
         let rows = earlier.iter().flat_map(|rerun| rerun.rows.values()).flatten().flatten();
         let sources = rows.filter_map(|row| row.source.clone());
@@ -121,10 +138,11 @@ impl FileHistory {
                 claim.starts.insert(0, (user.task.clone(), task_run.clone(), 0));
             }
         }
+        let has_run = event.agent.is_some() || user.is_nested;
         for (name, writes) in &user.claims {
             let Some(claim) = self.claims.get_mut(name) else { continue };
             match event.kind {
-                Kind::TaskStart if event.agent.is_some() => {
+                Kind::TaskStart if has_run => {
                     claim.starts.push((user.task.clone(), task_run.clone(), claim.versions.len()));
                     claim.running.insert(task_run.clone(), claim.versions.len());
                     claim.first_uses.record_start(task_run, *writes, claim.versions.len());
@@ -144,8 +162,7 @@ impl FileHistory {
                     let is_from_cache =
                         event.cache.as_ref().is_some_and(|cache| cache.status == CacheStatus::Hit);
                     if *writes || snapshot.is_some() {
-                        let (task, has_run) = (user.task.clone(), event.agent.is_some());
-                        let task_run = task_run.clone();
+                        let (task, task_run) = (user.task.clone(), task_run.clone());
                         claim.versions.push(Version {
                             task,
                             task_run,

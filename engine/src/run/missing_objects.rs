@@ -1,13 +1,11 @@
-//! Warns about the claims and ServiceAccounts that a task names, but that do not exist.
-//!
-//! On Kubernetes, such a task would not start. Released versions of Tenon run it with a temporary
-//! directory or without credentials, and working pipelines can depend on that.
+//! Warns about the missing objects with which a task starts anyway: the ServiceAccount of a local run
+//! or a fork, and all objects of a run of generation 17. [`super::required_objects`] refuses the rest.
 
 use super::Run;
 use crate::claims::private_claim_names;
 use crate::event_buffer::EventBuffer;
 use crate::taskrun::Context;
-use crate::wording::{describe_missing_claim, describe_missing_service_account};
+use crate::wording::as_argument;
 use crate::{Time, codes};
 
 impl Run {
@@ -39,22 +37,27 @@ impl Run {
         if !self.header.has_rules_of_generation_17() || self.materials.delegated {
             return;
         }
+        let account = self.find_missing_account(index).map(|name| {
+            format!("serviceaccount {name:?} not found: the tasks run without its credentials")
+        });
         let Run { header, materials, task_runs, missing_claims, .. } = self;
         let task_run = &mut task_runs[index];
         let claims = task_run.requirements().claims.intersection(missing_claims);
         let mut warnings: Vec<(&str, String)> = claims
-            .map(|name| (codes::CLAIM_MISSING, describe_missing_claim(name, &header.namespace)))
+            .map(|name| (codes::CLAIM_MISSING, describe_temporary_claim(name, &header.namespace)))
             .collect();
-        let account = task_run.object.spec.service_account_name.as_str();
-        // Kubernetes creates the ServiceAccount `default` in each namespace.
-        if !["", "default"].contains(&account) && !materials.service_accounts.contains_key(account)
-        {
-            warnings
-                .push((codes::SERVICE_ACCOUNT_MISSING, describe_missing_service_account(account)));
-        }
+        warnings.extend(account.map(|text| (codes::SERVICE_ACCOUNT_MISSING, text)));
         let mut context = Context { now, header, log, materials };
         for (code, text) in warnings {
             task_run.record_warning_with_code(&mut context, now, code, format!("warning: {text}"));
         }
     }
+}
+
+fn describe_temporary_claim(name: &str, namespace: &str) -> String {
+    format!(
+        "claim {name:?} has not been created, so the run uses a temporary directory, and later runs \
+         do not get its files; to keep them: tenon claims create {} -n {namespace}",
+        as_argument(name)
+    )
 }

@@ -13,6 +13,7 @@ mod missing_objects;
 mod objects;
 mod pods;
 mod reject;
+mod required_objects;
 mod resolve;
 mod submit;
 mod trusted;
@@ -21,6 +22,8 @@ mod work;
 
 pub(crate) use child_pipelines::{ChildPipelineRun, UnselectedPipelineRun, is_pipeline};
 pub(crate) use claims::EndedUse;
+pub(crate) use required_objects::ClaimProblem;
+pub use required_objects::is_default_account;
 pub(crate) use resolve::{resolve_pipeline, resolve_pipeline_task};
 pub(crate) use submit::resolve_task_run;
 
@@ -160,7 +163,20 @@ pub(crate) struct Run {
     pub(crate) claims: RunClaims,
     #[serde(default, skip_serializing_if = "CopyDirectories::is_empty")]
     pub(crate) copies: CopyDirectories,
-    /// The names of the claims for which the run uses temporary directories, because they do not exist.
+    /// The copies of reserved claims that the run may only read, each with the reserving repository.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) read_only_copies: BTreeMap<String, String>,
+    /// The names of the claims that belong to a parent run, and that it has not lent to this one.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) awaited_claims: BTreeSet<String>,
+    /// Whether the current command has started this nested run, and has yet to lend it its claims.
+    #[serde(skip)]
+    pub(crate) awaits_loans: bool,
+    /// The TaskRuns that have begun to wait for an agent during the current command, and whose
+    /// objects the engine has yet to check.
+    #[serde(skip)]
+    pub(crate) unchecked: BTreeSet<usize>,
+    /// The missing claims for which a run of generation 17 uses temporary directories.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     missing_claims: BTreeSet<String>,
     /// Determined when the first task that only reads a claim needs it.
@@ -220,6 +236,11 @@ macro_rules! with_task_run {
 impl Run {
     pub(crate) fn is_over(&self) -> bool {
         self.outcome.is_some()
+    }
+
+    /// See [`crate::VerifiedOrigin::is_proposal`].
+    pub(crate) fn is_proposal(&self) -> bool {
+        self.materials.origin.as_ref().is_some_and(|origin| origin.is_proposal())
     }
 
     /// Corrects the main-branch label that an object has inherited from a Pipeline or Task, before
@@ -528,7 +549,7 @@ impl Run {
         let limit = self.materials.parallel.unwrap_or(u32::MAX).max(1);
         let limit = usize::try_from(limit).unwrap_or(usize::MAX);
         let mut again = false;
-        while self.active.len() < limit && self.has_room_for_pod() {
+        while self.active.len() < limit && self.has_room_for_pod() && !self.awaits_loans {
             let Some(index) = self.queue.pop_front() else {
                 break;
             };
@@ -560,7 +581,11 @@ impl Run {
         let change = task_run.release(&mut context);
         run.account_for_pod(index, size_before);
         run.find_copyable_claims(index);
-        run.acts.push(ClaimChange::Waits(index));
+        if run.requires_objects() {
+            run.unchecked.insert(index);
+        } else {
+            run.acts.push(ClaimChange::Waits(index));
+        }
         self.apply_attempt_change(index, change);
         change != AttemptChange::None
     }

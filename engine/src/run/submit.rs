@@ -18,7 +18,7 @@ use super::resolve::{resolve, resolve_pipeline, resolve_task};
 use super::waiting::{GROUP_FULL, budget_while_waiting, clear_status, is_pending};
 use super::{Run, RunInputs};
 use crate::admission::Admission;
-use crate::claims::{RunClaims, private_claim_names};
+use crate::claims::{RunClaims, claims_of_parents, private_claim_names};
 use crate::command::{CancelMode, RunObject, Submission};
 use crate::deadline_queue::DeadlineQueue;
 use crate::event::{Kind, Status, pipeline_name};
@@ -182,6 +182,16 @@ impl Run {
             claims
                 .add_private(&metadata.namespace, &private_claim_names(metadata, uid, workspaces));
         }
+        let mut awaited_claims = BTreeSet::new();
+        if header.has_rules_of_generation_18() && !materials.delegated {
+            let own = private_claim_names(metadata, uid, workspaces);
+            awaited_claims = claims_of_parents(metadata, workspaces);
+            // Only the rerun of a pull request continues with the earlier copies of shared claims.
+            let is_proposal = materials.origin.as_ref().is_some_and(|origin| origin.is_proposal());
+            claims.retain(|name| {
+                (is_proposal || own.contains(name)) && !awaited_claims.contains(name)
+            });
+        }
         if materials.policy.is_separate {
             claims.make_separate();
         }
@@ -205,6 +215,10 @@ impl Run {
             delegate: None,
             delegation: None,
             claims,
+            read_only_copies: BTreeMap::new(),
+            awaited_claims,
+            awaits_loans: false,
+            unchecked: BTreeSet::new(),
             missing_claims: BTreeSet::new(),
             copies: crate::claims::CopyDirectories::default(),
             writers: super::PossibleWriters::default(),
@@ -355,6 +369,9 @@ fn submit_pipeline_run(
     object.api_version = "tekton.dev/v1".to_owned();
     object.kind = "PipelineRun".to_owned();
     let mut run = Run::new(now, header, &object.metadata, &object.spec.workspaces, materials);
+    run.awaits_loans = run.requires_objects()
+        && run.header.parent_run().is_some()
+        && object.spec.workspaces.iter().any(|binding| binding.persistent_volume_claim.is_some());
     run.materials.verify(tasks, pipelines, &object.metadata.namespace);
     let mode = match object.spec.status.as_str() {
         "Cancelled" => Some(CancelMode::Cancelled),

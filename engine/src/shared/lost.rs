@@ -1,8 +1,8 @@
 //! Shared PersistentVolumeClaims whose files are lost.
 //!
-//! If the snapshot of a claim is lost, its home may still have the files. The claim therefore stays
-//! there while this agent is up. Otherwise, the next task starts with an empty directory. The
-//! snapshot counts again if it returns before a task has written to the claim.
+//! If the snapshot of a claim is lost, its home may still have the files. Tasks therefore wait for
+//! this agent, which saves the claim again. The snapshot counts again if it returns earlier. Only the
+//! tasks of runs before generation 18 start with an empty directory while the agent is down.
 
 use std::collections::BTreeSet;
 
@@ -30,6 +30,17 @@ impl SharedClaim {
             Some(lost) => lost.snapshot.as_deref(),
             None => self.place.as_ref()?.snapshot(),
         }
+    }
+
+    /// Returns the agent that may still have the files of a lost claim.
+    pub(crate) fn home_of_lost_files(&self) -> Option<&str> {
+        let may_be_at_home = self.lost.as_ref()?.may_be_at_home;
+        Some(&*self.place.as_ref()?.home).filter(|home| may_be_at_home && !home.is_empty())
+    }
+
+    /// Returns whether the files are lost, and no agent that is up can have them.
+    pub(crate) fn would_start_empty(&self) -> bool {
+        self.lost.is_some() && self.place.as_ref().is_some_and(|place| !place.is_bound())
     }
 
     fn lose_snapshot(&mut self) {
@@ -104,8 +115,8 @@ impl Engine {
         }
     }
 
-    /// Keeps each claim with a lost snapshot on its home if this agent is up, and otherwise lets it
-    /// move. Must be called whenever the result of `is_up` changes.
+    /// Records for each claim with a lost snapshot whether its home is up, and can provide the
+    /// files. Must be called whenever the result of `is_up` changes.
     pub fn bind_lost_claims(&mut self, is_up: impl Fn(&str) -> bool) {
         let files_of = |claim: &SharedClaim| {
             let is_home_up = claim.place.as_ref().is_some_and(|place| is_up(&place.home));
@@ -120,13 +131,11 @@ impl Engine {
 
     /// Returns the warning for an attempt that gets a shared claim empty, because its files are lost.
     pub fn emptied_claim_warning(&self, attempt: &AttemptId) -> Option<String> {
-        let needs = self.runs.get(&attempt.run)?.task_run(&attempt.task_run)?.requirements();
-        let is_emptied = |claim: &SharedClaim| {
-            claim.lost.is_some() && claim.place.as_ref().is_some_and(|place| !place.is_bound())
-        };
+        let run = self.runs.get(&attempt.run).filter(|run| !run.requires_objects())?;
+        let needs = run.task_run(&attempt.task_run)?.requirements();
         let (name, claim) = needs.claims.iter().find_map(|name| {
             let claim = self.shared.held(attempt.run, &needs.namespace, name)?;
-            is_emptied(claim).then_some((name, claim))
+            claim.would_start_empty().then_some((name, claim))
         })?;
         let mut warning = format!("claim {name} starts empty, because its files are lost");
         if let Some((Claim { home, owner: Some(owner), .. }, lost)) =
@@ -144,7 +153,7 @@ impl Engine {
     /// Keeps the shared claims of a restored cluster from moving into directories that agents have
     /// created after the backup. No such directory may have had more than `highest` moves.
     pub fn skip_claim_moves(&mut self, highest: u64) {
-        for key in self.find_claims(|claim| claim.place.is_some()) {
+        for key in self.find_claims(|_| true) {
             self.shared
                 .change(&key, |claim| claim.place.get_or_insert_default().skip_moves(highest));
         }

@@ -31,6 +31,7 @@ impl Engine {
     /// Returns the shared claims and the claims of active runs whose only copy is on this agent.
     pub fn unsaved_claims(&self, agent: &str) -> Vec<ClaimDirectory> {
         let of_runs = self.runs.values().flat_map(|run| run.claims.iter());
+        let of_runs = of_runs.filter(|(_, claim)| claim.lender.is_none());
         let shared = self.shared_claims();
         let shared = shared.filter_map(|(key, claim)| Some((key, claim.place.as_ref()?)));
         let claims = of_runs.chain(shared);

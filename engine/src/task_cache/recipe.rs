@@ -279,8 +279,13 @@ impl Run {
         disturbed: &mut Option<String>,
     ) -> Result<Option<String>, String> {
         let key = claim_key(&self.header.namespace, name);
-        let Some(claim) = self.claims.get(&self.header.namespace, name) else {
-            return match shared.contains(&key) {
+        let is_named =
+            self.header.has_local_claim(name) || self.read_only_copies.contains_key(name);
+        let Some(claim) = self.claims.get(&self.header.namespace, name).filter(|_| !is_named)
+        else {
+            // A cached result must not stand in for a claim that the task cannot get.
+            let is_checked = self.requires_objects() && !self.is_default_claim(index, name);
+            return match shared.contains(&key) || is_checked {
                 true => Err(format!(
                     "other runs can change the claim {name}: if its files do not affect the result, add its workspace to {IGNORE}"
                 )),

@@ -40,13 +40,14 @@ fn a_lost_claim_stays_on_its_agent_until_it_is_saved_again() {
 }
 
 #[test]
-fn a_lost_claim_starts_empty_if_its_agent_is_down() {
+fn a_lost_claim_starts_empty_in_generation_17_if_its_agent_is_down() {
     let mut test = lose_claim();
+    test.submit_with_generation_17(3);
     test.engine.bind_lost_claims(|agent| agent != "x");
-    assert!(test.place(2, "y"));
+    assert!(!test.place(2, "y") && test.place(3, "y"));
     test.engine.bind_lost_claims(|_| true);
-    assert_eq!(test.uses(2).files, Files::None);
-    let warning = test.engine.emptied_claim_warning(&test.attempt(2));
+    assert_eq!(test.uses(3).files, Files::None);
+    let warning = test.engine.emptied_claim_warning(&test.attempt(3));
     assert_eq!(warning.as_deref(), Some("claim cache starts empty, because its files are lost"));
     test.engine.mark_snapshots_found(&first_snapshot());
     assert!(test.claim().lost.is_some(), "a task is using the empty directory");

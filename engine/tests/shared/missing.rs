@@ -1,4 +1,4 @@
-//! Tests of the warnings about claims and ServiceAccounts that do not exist.
+//! Tests of the warnings of generation 17 about claims and ServiceAccounts that do not exist.
 
 use serde_json::{Value, json};
 use tenon_engine::{Command, Submission};

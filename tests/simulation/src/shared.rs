@@ -17,8 +17,8 @@ use crate::oracle::{Oracle, Violation};
 use crate::trace::hash_of;
 use crate::world::{Phase, World};
 
-/// The names of the claims that runs can share. While a claim does not exist, runs use a separate
-/// directory instead.
+/// The names of the claims that runs can share. While a claim does not exist, its tasks do not start,
+/// or use a separate directory before generation 18.
 pub const NAMES: [&str; 2] = ["cache-0", "cache-1"];
 
 /// The state of the claims that runs share, and of the attempts that have used them.

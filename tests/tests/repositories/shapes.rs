@@ -161,6 +161,9 @@ status: {{}}
         registry = world.forge.address()
     );
     let it = world.repository("image", &["-n", "app-tenant"], &[(".tekton/push.yaml", &text)]);
+    let account = json!({"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "build-pipeline-app"}});
+    let path = "/api/v1/namespaces/app-tenant/serviceaccounts";
+    world.client.ask("POST", path, "Content-Type: application/json\r\n", &account.to_string());
     let commit = it.commit("main", &[], "Change it");
     let pushed = it.tells("push", &it.push("main", NOTHING, &commit));
     let [("img-on-push", run)] = runs(&pushed)[..] else { panic!("{pushed:#}") };

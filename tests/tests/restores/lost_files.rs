@@ -5,7 +5,7 @@ use std::fs;
 use axum::http::StatusCode;
 use serde_json::Value;
 use tenon_tests::fleet::Fleet;
-use tenon_tests::{CommandOutput, Tenon, wait_until};
+use tenon_tests::{Tenon, wait_until};
 
 use super::{SHORT_LEASES, restore, start_again};
 
@@ -54,19 +54,19 @@ fn start_with_claim(tenon: Tenon, options: &[&str], snapshots: &str) -> Fleet {
     fleet
 }
 
-fn run_build(fleet: &Fleet, name: &str) -> CommandOutput {
-    fleet.run(&BUILD.replace("NAME", name), &["-o", "json"]).expect(0)
-}
-
 fn build(fleet: &Fleet, name: &str) -> Vec<String> {
-    run_build(fleet, name).log()
+    fleet.run(&BUILD.replace("NAME", name), &["-o", "json"]).expect(0).log()
 }
 
-/// Checks that a build starts with an empty claim, and has an event with this reason.
-fn assert_starts_empty(fleet: &Fleet, name: &str, reason: &str) {
-    let output = run_build(fleet, name);
-    assert_eq!(output.log(), [format!("builds {name}")]);
-    assert!(output.events().iter().any(|event| event["reason"] == reason), "{output:?}");
+/// Checks that no build starts until the claim is removed and created again.
+fn assert_must_be_given_up(fleet: &Fleet, name: &str) {
+    let output = fleet.run(&BUILD.replace("NAME", "refused"), &["-o", "json", "--timeout", "20s"]);
+    let end = output.events().pop().unwrap();
+    assert_eq!((&end["status"], &end["reason"]), (&"infrafailed".into(), &"claim/lost".into()));
+    assert_eq!(claim_state(fleet), "lost");
+    fleet.ask(&["claims", "remove", "cache"]).expect(0);
+    fleet.ask(&["claims", "create", "cache"]).expect(0);
+    assert_eq!(build(fleet, name), [format!("builds {name}")]);
 }
 
 fn claim_state(fleet: &Fleet) -> Value {
@@ -117,21 +117,21 @@ fn an_agent_that_still_has_a_lost_claim_saves_it_again() {
 
     // Without that agent, nothing has the files.
     restore(&mut fleet, "saved");
-    assert_starts_empty(&fleet, "four", "claim/lost");
+    assert_must_be_given_up(&fleet, "four");
 }
 
 #[test]
-fn a_claim_starts_empty_if_its_only_copy_is_gone() {
+fn no_task_starts_if_the_only_copy_of_its_claim_is_gone() {
     let mut fleet = start_with_claim(Tenon::host(), &[], "never");
     fleet.agent = None;
     fs::remove_dir_all(fleet.tenon.state_dir().join("agents/a1/runs")).unwrap();
     fleet.agent = Some(fleet.agent("a1"));
-    assert_starts_empty(&fleet, "two", "infra/workspace-lost");
+    assert_must_be_given_up(&fleet, "two");
     assert_eq!(build(&fleet, "three"), ["builds two three"]);
 }
 
 #[test]
-fn a_run_survives_that_the_object_store_has_lost_its_claim() {
+fn a_task_notices_that_the_object_store_has_lost_its_claim() {
     let tenon = Tenon::host();
     let store = tenon.dir().join("store");
     let url = format!("file://{}", store.display());
@@ -140,7 +140,7 @@ fn a_run_survives_that_the_object_store_has_lost_its_claim() {
 
     // The task is the first to notice the loss.
     replace_agent(&mut fleet, "a2");
-    assert_starts_empty(&fleet, "two", "infra/workspace-restore");
+    assert_must_be_given_up(&fleet, "two");
     assert_eq!(claim_state(&fleet), "saved");
 
     assert_ne!(fleet.ask(&["artifacts", "download", "one"]).code, 0);

@@ -139,7 +139,7 @@ fn accounts_step(installation: &Installation, plans: &Plans<'_>) -> Finding {
             .code("| kubectl --context tenon create -f -")
     });
     let message = "Runs use ServiceAccounts that are not in the files. Copy them with their Secrets, \
-                   or the steps have no credentials for Git and registries.";
+                   or their tasks cannot start.";
     let commands: Vec<_> = missing.copy_commands().into_iter().chain(copy_secrets).collect();
     Finding::new("missing-service-accounts", message).commands(commands).about(missing.users)
 }
@@ -156,8 +156,8 @@ fn claims_step(installation: &Installation, plans: &Plans<'_>) -> Finding {
     }
     let create =
         |(namespace, name)| CommandLine::new("tenon claims create").name(name).namespace(namespace);
-    let message = "Tasks mount claims that are not in the files. Create them, or each run gets a \
-                   temporary directory and keeps nothing. New claims are empty.";
+    let message = "Tasks mount claims that are not in the files. Create them, or these tasks \
+                   cannot start. New claims are empty.";
     let commands: Vec<_> = missing.names().map(create).collect();
     Finding::new("missing-claims", message).commands(commands).about(missing.users)
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 use tenon_engine::preview::{TaskPreview, TaskStart, preview};
-use tenon_engine::{Submission, Time};
+use tenon_engine::{Submission, Time, is_default_account};
 use tenon_intake::{
     Error, FetchedReferencesByKey, RequestOrigin, RunRequest, RunSeed, flags, prepare_with,
 };
@@ -97,17 +97,18 @@ impl RunPlan {
         }
     }
 
-    /// Returns the ServiceAccount of a task if it is not in the files. `default` always exists.
+    /// Returns the ServiceAccount of a task if neither it nor its connection is in the files.
     pub fn missing_account<'a>(
         &self,
         task: &'a PlannedTask,
         installation: &Installation,
     ) -> Option<&'a str> {
-        let name = task.needs.service_account.as_deref().filter(|name| *name != "default")?;
-        installation
-            .find("ServiceAccount", name, self.namespace.as_deref())
-            .is_none()
-            .then_some(name)
+        let name =
+            task.needs.service_account.as_deref().filter(|name| !is_default_account(name))?;
+        let connection = tenon_tekton::connection::secret_name(name);
+        let exists =
+            |kind, name| installation.find(kind, name, self.namespace.as_deref()).is_some();
+        (!exists("ServiceAccount", name) && !exists("Secret", &connection)).then_some(name)
     }
 
     /// Returns the first problem that fails the run, or else the first other one.
@@ -175,7 +176,8 @@ impl<'a> Planner<'a> {
             return plan;
         }
         add_stand_ins(&mut submission);
-        let own_claims = submission.private_claims();
+        let mut own_claims = submission.private_claims();
+        own_claims.append(&mut submission.defined_claims());
         let mut visit =
             |task: TaskPreview<'_>| self.add_task(&mut plan, &task, &stored, &own_claims);
         if let Err(outcome) = preview(submission, GENERATION, &mut visit) {
@@ -230,7 +232,7 @@ impl<'a> Planner<'a> {
         None
     }
 
-    /// `own_claims` are the claims that the run creates from templates.
+    /// `own_claims` are the claims that the run creates, from templates or from its own objects.
     fn add_task(
         &self,
         plan: &mut RunPlan,

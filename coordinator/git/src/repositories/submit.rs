@@ -160,7 +160,9 @@ impl GitService {
         let (mut prepared, mut origin) = self.prepare_files(trigger, selected_run, files).await?;
         details.write_annotations(&mut prepared.submission.run.metadata_mut().annotations);
         check_no_placeholders(&prepared.submission)?;
-        prepared.submission.context = Some(Box::new(run_context(trigger.checkout, repository)));
+        let mut context = run_context(trigger.checkout, repository);
+        context.defined_claims = prepared.submission.defined_claims();
+        prepared.submission.context = Some(Box::new(context));
         let marked = self.mark_late_run(trigger, &mut origin).await;
         marked.map_err(to_fault(codes::INVALID_REPOSITORY_FILES))?;
         let key = delivery.idempotency_key(repository, event, &selected_run.name);

@@ -117,7 +117,8 @@ pub(crate) fn has_id_token(pod: &Pod) -> bool {
 
 /// Returns whether these claims all belong to the run, and not, for example, to its parent.
 fn is_only_own(record: &RunRecord, snapshots: &[ClaimSnapshot]) -> bool {
-    let own = record.homes.keys().filter_map(|key| Some(key.split_once('/')?.1));
+    let own = record.homes.iter().filter(|(_, claim)| claim.lender.is_none());
+    let own = own.filter_map(|(key, _)| Some(key.split_once('/')?.1));
     let own: BTreeSet<&str> = own.collect();
     snapshots.iter().all(|(name, _)| own.contains(name.as_str()))
 }

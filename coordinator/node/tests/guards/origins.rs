@@ -546,13 +546,13 @@ async fn a_shared_claim_cannot_replace_the_template_that_a_nested_run_receives()
     let main = team.push("main", &build("", "").replace(SPEC, &format!("spec: {spec}"))).await;
 
     let node = team.node();
-    let rerun = async |run: &str| {
+    let rerun = async |run: &str, status: &str| {
         node.wait_for_run_status(run, "succeeded").await;
         let rerun = node.post(&format!("/v1/runs/{run}/rerun"), json!({})).await.json();
-        node.wait_for_run_status(&text(&rerun["run"]["id"]), "succeeded").await;
+        node.wait_for_run_status(&text(&rerun["run"]["id"]), status).await;
     };
     // A rerun has its own claim names.
-    rerun(&main).await;
+    rerun(&main, "succeeded").await;
     let innermost = node.get("/v1/runs").await.json()["runs"][0].clone();
     let (namespace, name) = (text(&innermost["namespace"]), text(&innermost["name"]));
     let path = format!("/apis/tekton.dev/v1/namespaces/{namespace}/pipelineruns/{name}");
@@ -563,7 +563,8 @@ async fn a_shared_claim_cannot_replace_the_template_that_a_nested_run_receives()
     let path = format!("/v1/claims/{namespace}/{claim}");
     let unused = node.post(&path, json!({})).await;
     assert_eq!(unused.status, 200);
-    rerun(&text(&innermost["id"])).await;
+    // Without its parent, the nested run has no files.
+    rerun(&text(&innermost["id"]), "failed").await;
     assert_eq!(node.post(&path, json!({})).await.json(), unused.json());
     team.stop().await;
 }

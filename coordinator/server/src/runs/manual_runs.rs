@@ -1,7 +1,5 @@
 //! The origin of runs that clients submit, and warnings about what this origin does not allow.
 
-use std::collections::BTreeSet;
-
 use tenon_engine::origin::{REPOSITORY_LABEL, Starter, StarterKind};
 use tenon_engine::{Submission, VerifiedOrigin};
 use tenon_fault::codes;
@@ -22,40 +20,17 @@ impl Api {
         let kind = if has_owner { StarterKind::Person } else { StarterKind::Token };
         VerifiedOrigin::manual(namespace, Starter::new(kind, caller.name_and_roles().0))
     }
-
-    /// Returns warnings about the parts of a submitted run that only work for runs of a repository.
-    pub(crate) async fn origin_warnings(&self, submission: &Submission) -> Vec<Detail> {
-        let mut warnings = Vec::new();
-        if submission.run.metadata().labels.contains_key(REPOSITORY_LABEL) {
-            warnings.push(warning(
-                codes::ORIGIN_LABELS_IGNORED,
-                format!("this is a manual run: the label {REPOSITORY_LABEL} does not assign it to a repository"),
-                "let the cluster start the repository's runs: tenon repos add URL",
-            ));
-        }
-        let claims: BTreeSet<String> = submission.claims().map(|(_, key)| key).collect();
-        if claims.is_empty() {
-            return warnings;
-        }
-        for (claim, repository) in self.node.find_reserved_claims(claims).await {
-            warnings.push(warning(
-                codes::ORIGIN_PRIVATE_CLAIM,
-                format!(
-                    "this run gets a private copy of the claim {claim}, because the main branch of {repository} uses it"
-                ),
-                "to keep the changes of manual runs, add the annotation tenon.dev/claim-scope: namespace to the PipelineRun on the main branch",
-            ));
-        }
-        warnings
-    }
 }
 
-fn warning(code: &str, message: String, hint: &str) -> Detail {
-    Detail {
-        code: code.to_owned(),
+/// Returns a warning if a submitted run has a label that only works for runs of a repository.
+pub(crate) fn find_origin_warning(submission: &Submission) -> Option<Detail> {
+    submission.run.metadata().labels.contains_key(REPOSITORY_LABEL).then(|| Detail {
+        code: codes::ORIGIN_LABELS_IGNORED.to_owned(),
         severity: "warning".to_owned(),
-        message,
-        hint: hint.to_owned(),
+        message: format!(
+            "this is a manual run: the label {REPOSITORY_LABEL} does not assign it to a repository"
+        ),
+        hint: "let the cluster start the repository's runs: tenon repos add URL".to_owned(),
         ..Detail::default()
-    }
+    })
 }

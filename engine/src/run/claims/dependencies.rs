@@ -26,18 +26,21 @@ impl PossibleWriters {
 }
 
 impl Run {
-    /// Like [`Run::enclosing_tasks`], for the task of a TaskRun.
-    fn tasks_around(&self, index: usize) -> Vec<(usize, usize)> {
+    /// Returns the level and the index of a TaskRun's task, or `None` if it belongs to no Pipeline.
+    pub(super) fn task_of(&self, index: usize) -> Option<(usize, usize)> {
         let task_run = &self.task_runs[index];
-        let own = task_run.pipeline_task.map(|task| (task_run.level, task));
+        task_run.pipeline_task.map(|task| (task_run.level, task))
+    }
+
+    fn tasks_around(&self, own: Option<(usize, usize)>) -> Vec<(usize, usize)> {
         own.into_iter().flat_map(|own| self.enclosing_tasks(own)).collect()
     }
 
-    /// Returns the names in events of the tasks that a TaskRun waits for, directly or not. The name of
+    /// Returns the names in events of the tasks that a task waits for, directly or not. The name of
     /// a child PipelineRun stands for all its tasks.
-    pub(super) fn preceding_tasks(&self, index: usize) -> BTreeSet<String> {
+    pub(super) fn tasks_before(&self, own: Option<(usize, usize)>) -> BTreeSet<String> {
         let mut names = BTreeSet::new();
-        for (level, task) in self.tasks_around(index) {
+        for (level, task) in self.tasks_around(own) {
             let Some(pipeline) = self.pipeline_at_level(level) else { continue };
             let prefix = self.path_at_level(level);
             let name_of = |task: usize| format!("{prefix}{}", pipeline.tasks[task].task.name);
@@ -48,7 +51,7 @@ impl Run {
 
     /// Returns whether a task that may write to a claim can be active at the same time as a TaskRun.
     pub(super) fn can_run_beside_writer(&mut self, index: usize, claim: &str) -> bool {
-        self.tasks_around(index).into_iter().any(|(level, task)| {
+        self.tasks_around(self.task_of(index)).into_iter().any(|(level, task)| {
             if !self.writers.0.contains_key(&level) {
                 let found = self.pipeline_at_level(level).map(find_writers).unwrap_or_default();
                 self.writers.0.insert(level, found);

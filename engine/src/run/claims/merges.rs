@@ -1,5 +1,7 @@
 //! The merges of a run with separate workspaces: before each task, and at the end of the run.
 
+use std::collections::BTreeSet;
+
 use tenon_tekton::pod::PRIVATE_PATHS;
 use tenon_tekton::taskrun::claims_that_task_run_may_use;
 
@@ -82,12 +84,10 @@ impl Run {
                 .claims
                 .history(&namespace, &name)
                 .and_then(|history| history.start_of(&task_run.task));
-            let preceding = if known.is_none() { self.preceding_tasks(index) } else { [].into() };
+            let preceding =
+                if known.is_none() { self.tasks_before(self.task_of(index)) } else { [].into() };
             let Some(history) = self.claims.history_mut(&namespace, &name) else { continue };
-            let depends_on = |task: &str| {
-                let outer = task.match_indices('/').map(|(end, _)| &task[..end]);
-                outer.chain([task]).any(|task| preceding.contains(task))
-            };
+            let depends_on = |task: &str| is_among(&preceding, task);
             let mut start = known.unwrap_or_else(|| history.start_task(&task_run.task, depends_on));
             if task_run.attempt.number > 1 {
                 start = history.start_retry(start, run, task_run.name());
@@ -155,6 +155,12 @@ impl Run {
         });
         described.collect()
     }
+}
+
+/// Returns whether `tasks` contains a task, or one whose child PipelineRun it belongs to.
+pub(super) fn is_among(tasks: &BTreeSet<String>, task: &str) -> bool {
+    let outer = task.match_indices('/').map(|(end, _)| &task[..end]);
+    outer.chain([task]).any(|task| tasks.contains(task))
 }
 
 /// Returns how a task ends that needs a merge with this outcome, or `None` if it can start.

@@ -10,6 +10,7 @@
 //! A reader that runs on the home of a claim needs no copy.
 
 mod dependencies;
+mod loans;
 mod merges;
 mod placement;
 

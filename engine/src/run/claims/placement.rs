@@ -39,7 +39,8 @@ impl Run {
             return Some(history.files(*start)?.snapshot.as_deref());
         }
         // A reader of a lost claim must not replace the agent that may still have the files.
-        let is_emptied = claim.files == Files::None && self.has_lost(shared, name);
+        let is_emptied =
+            claim.files == Files::None && self.has_lost(shared, name) && !self.requires_objects();
         let has_copy = plan.copyable.contains(name)
             && !claim.is_partial
             && (claim.snapshot().is_some() || is_emptied);
@@ -175,6 +176,7 @@ impl Run {
             }
             match shared.held(self.id(), namespace, name) {
                 Some(claim) if !claim.allows(agent) && self.delegation.is_none() => return None,
+                Some(claim) if claim.would_start_empty() && self.requires_objects() => return None,
                 Some(_) => {}
                 None if claim.is_some_and(|claim| claim.home != agent && claim.is_bound()) => {
                     return None;

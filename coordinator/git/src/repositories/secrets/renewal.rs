@@ -1,11 +1,11 @@
 //! Replaces the copies of credentials in a run with their current values: all stored Secrets for a
 //! rerun, and the token of the forge for each task. The origin of the run limits both.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use serde_json::json;
-use tenon_engine::{RunId, VerifiedOrigin};
+use serde_json::{Value, json};
+use tenon_engine::{RunId, Submission, VerifiedOrigin, is_default_account};
 use tenon_fault::Result;
 use tenon_forge::{Repository, remove_credentials, to_web_url};
 use tenon_intake::{
@@ -50,6 +50,29 @@ impl StoredObjects for AllowedObjects<'_> {
     }
 }
 
+/// Adds the stored ServiceAccounts that a rerun names, and that the earlier run has lacked.
+fn add_created_accounts(submission: &mut Submission, stored: &mut dyn StoredObjects) {
+    let mut names = BTreeSet::from([submission.flags.defaults.default_service_account.clone()]);
+    collect_account_names(&json!([submission.run, submission.pipelines]), &mut names);
+    names.retain(|name| {
+        !is_default_account(name) && !submission.service_accounts.contains_key(name)
+    });
+    for name in names {
+        let found = stored.get(&submission.run.metadata().namespace, "ServiceAccount", &name);
+        if let Some(account) = found.and_then(|source| serde_json::from_str(&source.text).ok()) {
+            submission.service_accounts.insert(name, account);
+        }
+    }
+}
+
+fn collect_account_names(value: &Value, names: &mut BTreeSet<String>) {
+    names.extend(value["serviceAccountName"].as_str().map(str::to_owned));
+    let entries = value.as_object().into_iter().flat_map(|entries| entries.values());
+    for inner in entries.chain(value.as_array().into_iter().flatten()) {
+        collect_account_names(inner, names);
+    }
+}
+
 impl GitService {
     /// Gives a rerun the current stored Secrets, their limits and the current token of the forge.
     /// Secrets from the run's own files stay unchanged.
@@ -71,18 +94,21 @@ impl GitService {
             materials.secret_access.clone_from(&of_namespace);
         }
         let access = of_namespace.intersect(materials.secret_access.clone());
-        let (handle, submission) = (self.clone(), prepared.submission.clone());
+        let (handle, mut submission) = (self.clone(), prepared.submission.clone());
         let namespaces = [origin.namespace.clone()].into();
         let read = move || {
-            let reader = StoredObjectReader::new(&handle, namespaces);
+            let mut reader = StoredObjectReader::new(&handle, namespaces);
+            add_created_accounts(&mut submission, &mut reader);
+            let accounts = submission.service_accounts.clone();
             let of_repository = of_repository.into_iter().collect();
             let mut objects = AllowedObjects { reader, of_repository, access };
             let secrets =
                 handle.cluster.parsers().read_stored_secrets(submission, copies, &mut objects);
             objects.reader.check()?;
-            secrets
+            secrets.map(|secrets| (secrets, accounts))
         };
-        let current = blocking(read).await?;
+        let (current, accounts) = blocking(read).await?;
+        prepared.submission.service_accounts = accounts;
         materials.secrets.retain(|_, secret| !is_renewed(secret));
         for (name, secret) in current {
             // As in a new run, a Secret with values takes precedence over an ExternalSecret.

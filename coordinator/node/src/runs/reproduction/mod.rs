@@ -139,10 +139,13 @@ impl Handle {
         differences: &mut Vec<String>,
     ) -> Result<Option<String>> {
         let key = format!("{}/{claim}", task_run.metadata.namespace);
+        // The events of a nested run do not say which files its parent had written.
+        let home = run.record.homes.get(&key);
+        let is_lent = home.is_some_and(|home| home.lender.is_some() && !home.is_separate());
         match run.files.history.files_at_start(&task_run.metadata.name, claim) {
             Some(StartFiles::Saved(snapshot)) => Ok(Some(snapshot.to_owned())),
-            Some(StartFiles::Initial) => Ok(initial_snapshot(&run.submission, &key)),
-            Some(StartFiles::Unknown) => {
+            Some(StartFiles::Initial) if !is_lent => Ok(initial_snapshot(&run.submission, &key)),
+            Some(StartFiles::Initial | StartFiles::Unknown) => {
                 let why = format!("no snapshot has the files of claim {claim} from its start");
                 Err(not_reproducible(task, &why).hint(
                     "enable snapshots with the annotation tenon.dev/workspace-snapshots: task-end, \

@@ -1,7 +1,7 @@
 //! The command that creates or removes a storage claim for several runs.
 
 use serde::{Deserialize, Serialize};
-use tenon_engine::shared::RemoveClaimError;
+use tenon_engine::shared::{MAX_CLAIMS, RemoveClaimError};
 use tenon_engine::{RunId, Time};
 use tenon_fault::{Fault, codes};
 
@@ -10,9 +10,6 @@ use crate::Coordinator;
 use crate::error::{Error, Result};
 use crate::replica::record::keys;
 use crate::replica::{ApplyEffects, Replica, Reply};
-
-/// The maximum number of storage claims in a namespace.
-const MAX_CLAIMS: usize = 1000;
 
 /// Creates or removes a storage claim that several runs can use.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
