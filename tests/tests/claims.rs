@@ -212,4 +212,5 @@ fn a_rerun_gets_the_service_account_that_its_run_has_lacked() {
         ("/api/v1/namespaces/default/serviceaccounts", "Content-Type: application/json\r\n");
     Client::new(&fleet.coordinators[0].url).ask("POST", path, headers, &account.to_string());
     fleet.ask(&["runs", "rerun", "latest"]).expect(0);
+    fleet.ask(&["runs", "wait", "latest"]).expect(0);
 }
