@@ -23,8 +23,8 @@ use crate::terminal;
 pub use local::{claim_directories, create_if_missing};
 
 /// Explains the state `lost`.
-const LOST_NOTE: &str = "A lost claim starts empty in its next task, unless its agent has the files.\n\
-                         To keep them, restore them from a backup before that task starts.\n";
+const LOST_NOTE: &str = "No task can use a lost claim, unless its agent still has the files.\n\
+                         Restore them from a backup, or remove the claim to give them up.\n";
 
 /// Executes a subcommand of `tenon claims`.
 pub fn claims(

@@ -240,6 +240,12 @@ fn execute_requests(
             for (namespace, claim) in claims {
                 claims::create_if_missing(&settings.state_dir, namespace, claim)?;
             }
+            for run in prepared.iter().map(|run| &run.submission).filter(|run| !run.delegated) {
+                for claim in run.defined_claims() {
+                    let namespace = &run.run.metadata().namespace;
+                    claims::create_if_missing(&settings.state_dir, namespace, &claim)?;
+                }
+            }
             if prepared.iter().any(|run| !run.materials.secrets.is_empty()) {
                 let is_selected = |name: &str| selected.contains(name);
                 let secrets =
