@@ -97,7 +97,7 @@ pub(super) async fn report_facts(
     facts: Vec<Fact>,
     cluster_secrets: &[Vec<u8>],
 ) {
-    let masker = Masker::for_logs(cluster_secrets.iter().map(Vec::as_slice));
+    let masker = Masker::new(cluster_secrets.iter().map(Vec::as_slice));
     for mut fact in facts {
         mask_fact(&mut fact, &|text| masker.mask(text));
         sink.report(time_ms, What::Observed(Observed { fact: Some(fact) }), None).await;

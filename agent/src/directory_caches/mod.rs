@@ -209,7 +209,7 @@ impl AttemptCaches {
                  there, let it write that file into a cached directory",
                 cache.request.path
             );
-            let note = Masker::for_logs(state.secrets.iter().map(Vec::as_slice)).mask(&note);
+            let note = Masker::new(state.secrets.iter().map(Vec::as_slice)).mask(&note);
             attempt.sink.note(&note).await;
         }
         if !attempt.options.keep {
@@ -233,8 +233,7 @@ impl AttemptCaches {
                     "a step has replaced {path} with a file that is older than this cache, so \
                      tools may have ignored the change; `touch` it after `mv` or `cp -p`"
                 );
-                let problem =
-                    Masker::for_logs(state.secrets.iter().map(Vec::as_slice)).mask(&problem);
+                let problem = Masker::new(state.secrets.iter().map(Vec::as_slice)).mask(&problem);
                 let restored = caches.iter_mut().filter(|it| !it.report.snapshot.is_empty());
                 restored.for_each(|cache| cache.report.problem.clone_from(&problem));
             }

@@ -101,8 +101,7 @@ impl Saves {
         for (save, outcome) in self.pending.into_iter().zip(outcomes) {
             let PendingSave { request, entry, mut state } = save;
             let saved = outcome.unwrap_or_else(|problem| {
-                let problem =
-                    Masker::for_logs(self.secrets.iter().map(Vec::as_slice)).mask(&problem);
+                let problem = Masker::new(self.secrets.iter().map(Vec::as_slice)).mask(&problem);
                 tracing::warn!(path = %request.path, %problem, "cannot save a cached directory");
                 SavedDirectoryCache { key: request.key.clone(), problem, ..Default::default() }
             });

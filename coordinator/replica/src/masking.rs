@@ -200,6 +200,7 @@ impl SecretValues {
         if text.is_empty() {
             return;
         }
+        self.mask_coloured(text, budget);
         let mut hidden = String::new();
         let mut done = 0;
         let mut from = 0;
@@ -235,6 +236,18 @@ impl SecretValues {
             hidden.push_str(&text[done..]);
             *text = hidden;
         }
+    }
+
+    /// Replaces the secret values that have colour codes inside with `***`. No placeholder can
+    /// describe them.
+    fn mask_coloured(&self, text: &mut String, budget: &Budget) {
+        let all = self.masker.find_coloured_within(text.as_bytes(), budget).unwrap_or_default();
+        let (mut masked, mut done) = (String::new(), 0);
+        for found in all.into_iter().filter(|found| text.get(found.clone()).is_some()) {
+            masked.extend([&text[done..found.start], MASK]);
+            done = found.end;
+        }
+        text.replace_range(..done, &masked);
     }
 
     /// Returns the secret text that the placeholder with this key stands for.
@@ -542,6 +555,20 @@ mod tests {
         let array = hide(&secrets, r#"["\uf7e00\uf7e1", "\uF7E00\uF7E1"]"#);
         let array: Value = serde_json::from_str(&array).unwrap();
         assert!(!secrets.reveal_in_json(array.to_string()).unwrap().contains("hunter2"));
+    }
+
+    #[test]
+    fn results_hide_the_same_values_as_logs() {
+        let secrets = SecretValues::new(vec!["TOKEN=made-up-value # for the registry".to_owned()]);
+        let hide = |text: &str| {
+            let mut text = text.to_owned();
+            secrets.hide_text(&mut text, &|_| false, &Budget::new());
+            text
+        };
+        let hidden = hide("is made-up-value");
+        assert!(!hidden.contains("made-up"), "{hidden}");
+        assert_eq!(secrets.reveal_in_json(hidden).unwrap(), "is made-up-value");
+        assert_eq!(hide("is made-\x1b[31mup\x1b[0m-value."), "is ***.");
     }
 
     #[test]

@@ -11,7 +11,7 @@ use percent_encoding::percent_decode_str;
 use quick_xml::Reader;
 use quick_xml::events::Event;
 
-use super::Purpose;
+use super::Batch;
 use super::match_scope::{MIN_LENGTH, MatchScope};
 use crate::load::{Node, Value, parse_written_values};
 use crate::secrets::decode_base64;
@@ -30,22 +30,36 @@ const FORMAT_KEYS: [&str; 7] =
 const CREDENTIAL_KEY_PARTS: [&str; 7] = ["pass", "pwd", "secret", "token", "key", "auth", "cred"];
 
 /// Extracts the strings to mask from a secret value: the whole value and, if it is a file, the
-/// secrets inside it. Calls `add` with each string and its match scope.
-pub(super) fn secret_texts(value: &[u8], purpose: Purpose, add: &mut dyn FnMut(&[u8], MatchScope)) {
+/// secrets inside it. Calls `add` with each string, its match scope and its batch.
+pub(super) fn secret_texts(value: &[u8], add: &mut dyn FnMut(&[u8], MatchScope, Batch)) {
     let trimmed = value.trim_ascii();
     if trimmed.contains(&b'\n') {
-        add(trimmed, MatchScope::Anywhere);
+        add(trimmed, MatchScope::Anywhere, Batch::First);
     } else if let Some(scope) = MatchScope::for_text(trimmed) {
-        add(trimmed, scope);
+        add(trimmed, scope, Batch::First);
     }
-    if let Ok(text) = std::str::from_utf8(trimmed) {
-        SecretCollector { add, purpose, depth: 0, searched: BTreeSet::new() }.search_text("", text);
+    let Ok(text) = std::str::from_utf8(trimmed) else { return };
+    let mut collector = SecretCollector {
+        add,
+        batch: Batch::First,
+        uncommented: Vec::new(),
+        depth: 0,
+        searched: BTreeSet::new(),
+    };
+    collector.search_text("", text);
+    collector.batch = Batch::Second;
+    while let Some((depth, key, value)) = collector.uncommented.pop() {
+        collector.depth = depth;
+        collector.add_value(&key, &value);
     }
 }
 
 struct SecretCollector<'a> {
-    add: &'a mut dyn FnMut(&[u8], MatchScope),
-    purpose: Purpose,
+    add: &'a mut dyn FnMut(&[u8], MatchScope, Batch),
+    batch: Batch,
+    /// The depth, key and value of each setting without its comment. They are searched last, so that
+    /// they cannot change the first batch.
+    uncommented: Vec<(usize, String, String)>,
     depth: usize,
     /// The values that were already searched, with their depth. Repetitions in nested files would
     /// otherwise multiply.
@@ -108,7 +122,7 @@ impl SecretCollector<'_> {
         if !text.contains('\n') {
             match MatchScope::for_text(text.as_bytes()) {
                 Some(MatchScope::WholeWord) if kind != KeyKind::Credential => return,
-                Some(scope) => (self.add)(text.as_bytes(), scope),
+                Some(scope) => (self.add)(text.as_bytes(), scope, self.batch),
                 None => return,
             }
         }
@@ -153,7 +167,7 @@ impl SecretCollector<'_> {
             return;
         }
         if MatchScope::for_text(line.as_bytes()) == Some(MatchScope::Anywhere) {
-            (self.add)(line.as_bytes(), MatchScope::Anywhere);
+            (self.add)(line.as_bytes(), MatchScope::Anywhere, self.batch);
         }
         self.add_embedded_passwords("", line);
     }
@@ -161,9 +175,7 @@ impl SecretCollector<'_> {
     /// Finds the secrets in a line such as `key = value`, `key: value`, `a=1;b=2` or
     /// `machine example.com login me`. Returns false if the line has another format.
     fn add_settings_line(&mut self, line: &str) -> bool {
-        if self.purpose == Purpose::Logs {
-            self.add_without_comment(line);
-        }
+        self.add_without_comment(line);
         let settings: Option<Vec<_>> =
             line.split(';').filter(|part| !part.trim().is_empty()).map(parse_setting).collect();
         match settings.or_else(|| Some(vec![parse_setting(line)?])) {
@@ -185,13 +197,15 @@ impl SecretCollector<'_> {
     fn add_without_comment(&mut self, line: &str) {
         let setting = split_setting(line);
         let (key, value) = setting.unwrap_or(("", line));
+        let mut add =
+            |text: &str| self.uncommented.push((self.depth, key.to_owned(), text.to_owned()));
         if let Some(quoted) = quoted_start(value) {
-            return self.add_value(key, quoted);
+            return add(quoted);
         }
         let markers = [" #", "\t#", " ;", "\t;", " //", "\t//"];
         let after_space = markers.into_iter().filter_map(|marker| value.find(marker)).min();
         for end in after_space.into_iter().chain(setting.and_then(|_| value.find('#'))) {
-            self.add_value(key, &value[..end]);
+            add(&value[..end]);
         }
     }
 

@@ -40,7 +40,7 @@ const SPELLING_OPERATIONS: usize = 32;
 /// A search index that finds secrets in output even when their characters are escaped.
 #[derive(Default)]
 pub struct EscapedTexts {
-    /// The secret texts, sorted and without duplicates.
+    /// The secret texts without duplicates, in the order of their numbers.
     texts: Vec<SecretText>,
     /// A sorted list of the possible escaped prefixes of each secret, paired with the secret's
     /// index in `texts`.
@@ -74,16 +74,17 @@ struct Comparison {
 
 impl EscapedTexts {
     /// Creates the search index for secret texts. Texts without characters that programs escape are
-    /// omitted.
-    pub fn new(texts: BTreeSet<(Box<str>, MatchScope)>) -> EscapedTexts {
+    /// omitted. The texts of the first [batch](super::Batch) get the lower numbers.
+    pub fn new([first, second]: [BTreeSet<(Box<str>, MatchScope)>; 2]) -> EscapedTexts {
+        let texts: Vec<_> = first.iter().chain(second.difference(&first)).collect();
         let mut escaped = EscapedTexts::default();
         let max_prefixes = MAX_PREFIXES.min(MAX_TOTAL_PREFIXES.div_ceil(texts.len().max(1)));
         let mut texts = texts.into_iter().peekable();
         while let Some((text, scope)) = texts.next() {
             // If a text occurs twice, the scope `Anywhere` is used, because it is sorted first.
-            while texts.next_if(|(next, _)| *next == text).is_some() {}
+            while texts.next_if(|(next, _)| next == text).is_some() {}
             if text.len() <= MAX_TEXT_LENGTH && !text.chars().all(is_always_plain) {
-                escaped.add(&text, scope, max_prefixes);
+                escaped.add(text, *scope, max_prefixes);
             }
         }
         escaped.prefixes.sort_unstable();

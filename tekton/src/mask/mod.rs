@@ -43,7 +43,8 @@ const SHORT_PREFIX_LENGTH: usize = 4;
 /// Maximum length in bytes of a secret that is matched as a whole. Longer secrets are split into
 /// pieces of this length, because programs do not print them in a single write.
 const MAX_SEARCH_LENGTH: usize = 32 << 10;
-/// Maximum total length in bytes of the values that get the further forms of [`Masker::for_logs`].
+/// Maximum total length in bytes of the values that are also found in wrapped base64 text, and in
+/// the paths of URLs.
 const MAX_WRAPPED_BYTES: usize = 8 << 10;
 /// The length in bytes that each such value counts at least, because it has about 200 forms.
 const MIN_WRAPPED_BYTES: usize = 64;
@@ -63,15 +64,15 @@ type Charge<'a> = &'a dyn Fn(usize) -> bool;
 pub struct Masker {
     forms: Option<Arc<Forms>>,
     too_short: usize,
-    purpose: Purpose,
 }
 
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
-enum Purpose {
-    /// The matches are part of the replicated state, so they must be the same in all releases.
-    #[default]
-    State,
-    Logs,
+/// The order in which secret texts are numbered. Stored placeholders contain these numbers, so a new
+/// kind of text needs a new batch.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Batch {
+    First,
+    /// Settings without their comments, wrapped base64 text, and the paths of URLs.
+    Second,
 }
 
 struct Forms {
@@ -80,6 +81,9 @@ struct Forms {
     /// All forms in which a program can write a complete secret text, such as the text itself and
     /// its base64. They are sorted and have no duplicates.
     all: Vec<(Box<[u8]>, MatchScope)>,
+    /// The batch of each form and its index in `all`, sorted. A position in this list is the number
+    /// in [`Form::Whole`].
+    numbered: Vec<(Batch, usize)>,
     /// The secret texts that programs can also write with escaped characters, such as `\"` for
     /// `"`.
     escaped: EscapedTexts,
@@ -104,55 +108,55 @@ pub enum Form {
 /// Long texts need more memory, so each full KiB of a text adds one to the number.
 pub fn count_texts(value: &[u8]) -> usize {
     let mut count = 0;
-    contents::secret_texts(value, Purpose::State, &mut |text, _| count += 1 + (text.len() >> 10));
+    contents::secret_texts(value, &mut |text, _, _| count += 1 + (text.len() >> 10));
     count
 }
 
 impl Masker {
     /// Creates a masker that replaces the given secret values.
     pub fn new<'a>(values: impl IntoIterator<Item = &'a [u8]>) -> Masker {
-        Masker::build(values, Purpose::State)
-    }
-
-    /// Like [`Masker::new`], but also finds values in wrapped base64 text, in the paths of URLs
-    /// and with colours inside, and the values of settings that end with a comment.
-    /// This changes the numbers in [`Form::Whole`], so they must not be stored.
-    pub fn for_logs<'a>(values: impl IntoIterator<Item = &'a [u8]>) -> Masker {
-        Masker::build(values, Purpose::Logs)
-    }
-
-    fn build<'a>(values: impl IntoIterator<Item = &'a [u8]>, purpose: Purpose) -> Masker {
-        let mut wrapped_bytes = if purpose == Purpose::Logs { MAX_WRAPPED_BYTES } else { 0 };
-        let mut all: Vec<(Box<[u8]>, MatchScope)> = Vec::new();
-        let mut escaped = BTreeSet::new();
+        let mut wrapped_bytes = MAX_WRAPPED_BYTES;
+        let mut all: Vec<(Box<[u8]>, MatchScope, Batch)> = Vec::new();
+        let mut escaped = [BTreeSet::new(), BTreeSet::new()];
         let mut too_short = 0;
         for value in values.into_iter().collect::<BTreeSet<_>>() {
             too_short += usize::from(match_scope::is_too_short(value.trim_ascii()));
-            contents::secret_texts(value, purpose, &mut |text, scope| {
-                escaped.extend(std::str::from_utf8(text).ok().map(|text| (text.into(), scope)));
+            contents::secret_texts(value, &mut |text, scope, batch| {
+                let as_text = std::str::from_utf8(text).ok();
+                escaped[batch as usize].extend(as_text.map(|text| (text.into(), scope)));
                 for piece in pieces(text) {
-                    written::forms(piece, scope, &mut |form| all.push((form.into(), scope)));
+                    written::forms(piece, scope, &mut |form| all.push((form.into(), scope, batch)));
                 }
             });
             if MatchScope::for_text(value.trim_ascii()) == Some(MatchScope::Anywhere) {
-                let mut add = |form: Vec<u8>| all.push((form.into(), MatchScope::Anywhere));
+                let mut add =
+                    |form: Vec<u8>| all.push((form.into(), MatchScope::Anywhere, Batch::First));
                 // Files contain the white space around a value, but variables do not. Therefore,
                 // both forms are searched.
                 pieces(value).for_each(|piece| written::base64_inside(piece, &mut add));
                 written::base64_lines(value, &mut add);
                 if let Some(rest) = wrapped_bytes.checked_sub(value.len().max(MIN_WRAPPED_BYTES)) {
                     wrapped_bytes = rest;
+                    let mut add = |form: Vec<u8>| {
+                        all.push((form.into(), MatchScope::Anywhere, Batch::Second))
+                    };
                     written::base64_wrapped(value.trim_ascii(), &mut add);
                     add(written::url_path(value.trim_ascii()));
                 }
             }
         }
-        // If the same form occurs twice, the scope `Anywhere` is used.
+        // If the same form occurs twice, the scope `Anywhere` and the earlier batch are used.
         all.sort_unstable();
-        all.dedup_by(|one, other| one.0 == other.0);
+        all.dedup_by(|later, kept| {
+            let is_same = later.0 == kept.0;
+            if is_same {
+                kept.2 = kept.2.min(later.2);
+            }
+            is_same
+        });
         let forms =
             (!all.is_empty()).then(|| Arc::new(Forms::new(all, EscapedTexts::new(escaped))));
-        Masker { forms, too_short, purpose }
+        Masker { forms, too_short }
     }
 
     /// Returns a warning for the user if some secret values are too short to be masked, or `None`.
@@ -210,8 +214,7 @@ impl Masker {
 
     /// Returns the output without its escape sequences, if they could hide a secret.
     fn visible_text(&self, bytes: &[u8]) -> Option<VisibleText> {
-        (self.purpose == Purpose::Logs && self.forms.is_some() && bytes.contains(&ESCAPE))
-            .then(|| VisibleText::of(bytes))
+        (self.forms.is_some() && bytes.contains(&ESCAPE)).then(|| VisibleText::of(bytes))
     }
 
     fn find_all(&self, before: Option<u8>, bytes: &[u8]) -> impl Iterator<Item = Range<usize>> {
@@ -275,6 +278,22 @@ impl Masker {
         budget.check().map(|()| found)
     }
 
+    /// Returns the positions of the secret texts that have escape sequences, such as colours, inside.
+    pub fn find_coloured_within(
+        &self,
+        bytes: &[u8],
+        budget: &Budget,
+    ) -> Result<Vec<Range<usize>>, Exceeded> {
+        let (mut all, mut from) = (Vec::new(), 0);
+        let Some(visible) = self.visible_text(bytes) else { return Ok(all) };
+        while let Some((found, _)) = self.find_within(&visible.bytes, from, budget)? {
+            from = found.end;
+            let original = visible.original_range(&found);
+            all.extend((original.len() > found.len()).then_some(original));
+        }
+        Ok(all)
+    }
+
     /// Searches until `charge` fails. After that, the result can be wrong.
     fn search(
         &self,
@@ -292,7 +311,7 @@ impl Masker {
             }
             let whole = forms.longest_at(before, bytes, start, charge);
             let escaped = forms.escaped.longest_at(before, bytes, start, charge);
-            let whole = whole.map(|(end, number)| (end, Form::Whole(number)));
+            let whole = whole.map(|(end, index)| (end, Form::Whole(forms.number_of(index))));
             let escaped = escaped.map(|(end, number)| (end, Form::Escaped(number)));
             // If both matches are equally long, the complete form is preferred, because
             // `max_by_key` returns the last maximum.
@@ -307,7 +326,8 @@ impl Masker {
     /// Returns the secret text for the number in [`Form::Whole`], exactly as it was found in the
     /// output.
     pub fn form(&self, number: usize) -> Option<&[u8]> {
-        self.forms.as_ref()?.all.get(number).map(|(text, _)| &**text)
+        let forms = self.forms.as_ref()?;
+        forms.all.get(forms.numbered.get(number)?.1).map(|(text, _)| &**text)
     }
 
     /// Describes how the characters of a secret text were escaped in the output, without revealing
@@ -358,7 +378,10 @@ impl Masker {
 }
 
 impl Forms {
-    fn new(all: Vec<(Box<[u8]>, MatchScope)>, escaped: EscapedTexts) -> Forms {
+    fn new(all: Vec<(Box<[u8]>, MatchScope, Batch)>, escaped: EscapedTexts) -> Forms {
+        let mut numbered: Vec<_> = all.iter().map(|(.., batch)| *batch).zip(0..).collect();
+        numbered.sort_unstable();
+        let all: Vec<_> = all.into_iter().map(|(form, scope, _)| (form, scope)).collect();
         let count = all.len() + escaped.prefixes().count();
         let length = if count > MAX_LONG_PREFIXES { SHORT_PREFIX_LENGTH } else { PREFIX_LENGTH };
         let texts = all.iter().map(|(form, _)| &**form).chain(escaped.prefixes());
@@ -372,8 +395,15 @@ impl Forms {
             prefixes: built.expect("fits because an attempt's secrets are far below 2^31 bytes"),
             longest: whole.max().unwrap_or(0).max(escaped.longest()),
             all,
+            numbered,
             escaped,
         }
+    }
+
+    /// Returns the number of the form that has this index in `all`.
+    fn number_of(&self, index: usize) -> usize {
+        let find = |batch| self.numbered.binary_search(&(batch, index));
+        find(Batch::First).or_else(|_| find(Batch::Second)).expect("each form has a batch")
     }
 
     /// Finds the longest encoding of a whole secret that begins at `start`. Returns its end

@@ -176,7 +176,7 @@ fn values_in_files_are_masked_but_not_the_format() {
 #[test]
 fn logs_reveal_no_value_in_wrapped_base64_or_in_the_path_of_a_url() {
     let secret = "made/up+Ab3dEf6hIj9lMn2pQr5tUv8xYz1bCd4fGh7jKl0nOp3rSt6vWx9zAb2dEf5hIj8lMn1pQr4t";
-    let masker = Masker::for_logs([secret.as_bytes()]);
+    let masker = Masker::new([secret.as_bytes()]);
     assert_eq!(masker.mask(&secret.replace('+', "%2B")), "***");
     for (length, before) in [76, 64].into_iter().flat_map(|n| (0..57).map(move |at| (n, at))) {
         let encoded = STANDARD.encode(format!("{}{secret}\n", "u".repeat(before)));
@@ -316,7 +316,7 @@ fn the_size_of_a_masker_includes_the_spellings_of_each_character() {
 }
 
 #[test]
-fn logs_mask_a_value_that_a_comment_follows() {
+fn a_value_that_a_comment_follows_is_masked() {
     for line in [
         "A=made-up-value # expires in May",
         "A=made-up-value\t# owner: ops; since=2020",
@@ -327,14 +327,14 @@ fn logs_mask_a_value_that_a_comment_follows() {
         "made-up-value # second",
     ] {
         for file in [line.to_owned(), format!("B=1\r\n{line}\r\nC=2")] {
-            assert_eq!(Masker::for_logs([file.as_bytes()]).mask("made-up-value"), "***", "{file}");
+            assert_eq!(Masker::new([file.as_bytes()]).mask("made-up-value"), "***", "{file}");
         }
     }
 }
 
 #[test]
 fn logs_mask_a_value_with_escape_sequences_inside() {
-    let masker = Masker::for_logs([&b"made-up-value"[..], b"5432"]);
+    let masker = Masker::new([&b"made-up-value"[..], b"5432"]);
     for (output, expected) in [
         ("a made-^[01;31m^[Kup^[m^[K-value b", "a ***^[0m b"),
         ("^[1mmade^(B^[m-up-value", "^[1m***^[0m"),
@@ -349,4 +349,17 @@ fn logs_mask_a_value_with_escape_sequences_inside() {
     for end in 3..output.len() {
         assert_eq!(masker.safe_length(&output[..end]), 2, "{end}");
     }
+}
+
+/// Stored placeholders contain these numbers.
+#[test]
+fn the_numbers_of_forms_never_change() {
+    let masker = Masker::new([&b"B=value/of-b\nA=made-up&value # old\nC=zero&one-two"[..]]);
+    let number = |text: &str| masker.find(None, text.as_bytes(), 0).unwrap().1;
+    assert_eq!(
+        [number("value/of-b"), number("zero&one-two"), number("zero\\&one-two")],
+        [Form::Whole(41), Form::Whole(44), Form::Escaped(3)]
+    );
+    let Form::Whole(later) = number("made-up&value") else { panic!("it is not escaped") };
+    assert_eq!(masker.form(later), Some(&b"made-up&value"[..]));
 }

@@ -109,7 +109,7 @@ fn unsaved(plan: &PodPlan, problem: &str) -> SavedArtifact {
 
 /// Masks the Secrets of an attempt in a text that can contain file names.
 fn mask(plan: &PodPlan, text: &str) -> String {
-    Masker::for_logs(plan.secrets.iter().map(Vec::as_slice)).mask(text)
+    Masker::new(plan.secrets.iter().map(Vec::as_slice)).mask(text)
 }
 
 /// Saves one artifact. Returns `None` if no file matches its paths.

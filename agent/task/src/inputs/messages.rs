@@ -15,7 +15,7 @@ const MAX_PATTERN_WARNINGS: usize = 10;
 /// Masks the Secrets in a message with names that steps can choose, and limits its length.
 pub fn sanitize(plan: &PodPlan, message: &str) -> String {
     let secrets = plan.secrets.iter().chain(&plan.external_secrets);
-    let masked = Masker::for_logs(secrets.map(Vec::as_slice)).mask(message);
+    let masked = Masker::new(secrets.map(Vec::as_slice)).mask(message);
     masked.chars().take(MAX_MESSAGE_LENGTH).map(|c| if c.is_control() { '?' } else { c }).collect()
 }
 

@@ -56,7 +56,7 @@ struct State {
 impl AttemptMasker {
     /// Creates a masker for the secret values that the coordinators know.
     pub fn new(initial: &[Vec<u8>]) -> AttemptMasker {
-        let all = Masker::for_logs(initial.iter().map(Vec::as_slice));
+        let all = Masker::new(initial.iter().map(Vec::as_slice));
         let state = State { initial: initial.to_vec(), all, ..State::default() };
         AttemptMasker(Arc::new(Mutex::new(state)))
     }
@@ -71,8 +71,7 @@ impl AttemptMasker {
         let known = state.late.len();
         state.late.extend(values.into_iter().filter(|value| !value.is_empty()));
         if state.late.len() > known {
-            state.all =
-                Masker::for_logs(state.initial.iter().chain(&state.late).map(Vec::as_slice));
+            state.all = Masker::new(state.initial.iter().chain(&state.late).map(Vec::as_slice));
         }
     }
 
@@ -120,7 +119,7 @@ impl AttemptMasker {
         let state = self.state();
         let values = state.initial.iter().chain(&state.late);
         let values: Vec<Vec<u8>> = values.map(|value| value.to_ascii_lowercase()).collect();
-        Masker::for_logs(values.iter().map(Vec::as_slice))
+        Masker::new(values.iter().map(Vec::as_slice))
     }
 
     /// Returns the late secret values.
@@ -130,7 +129,7 @@ impl AttemptMasker {
 
     /// Replaces the late secret values in the results, artifacts and message of a step with `***`.
     pub fn mask_results(&self, step: &mut StepEnded) {
-        let masker = Masker::for_logs(self.state().late.iter().map(Vec::as_slice));
+        let masker = Masker::new(self.state().late.iter().map(Vec::as_slice));
         let results = step.task_results.values_mut().chain(step.step_results.values_mut());
         let others = [&mut step.message, &mut step.step_artifacts, &mut step.task_artifacts];
         for text in results.chain(others) {

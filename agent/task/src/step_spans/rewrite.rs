@@ -193,7 +193,7 @@ mod tests {
     fn rewrite(spans: &serde_json::Value, limit: u64) -> (SpanCounts, serde_json::Value) {
         let request = json!({"resourceSpans": [{}, {"scopeSpans": [{"spans": spans}]}]});
         let mut request = serde_json::from_value(request).unwrap();
-        let masker = Masker::for_logs([b"hunter2-secret".as_slice()]);
+        let masker = Masker::new([b"hunter2-secret".as_slice()]);
         let counts = origin("01").unwrap().rewrite(&mut request, &masker, limit);
         assert_eq!(request.resource_spans.len(), 1);
         (counts, serde_json::to_value(&request.resource_spans[0]).unwrap())

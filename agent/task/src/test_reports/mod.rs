@@ -73,7 +73,7 @@ pub(crate) async fn report_tests(
         run_start: run.map(|run| run.datetime()),
     };
     let patterns = plan.test_reports.clone();
-    let masker = Masker::for_logs(plan.secrets.iter().map(Vec::as_slice));
+    let masker = Masker::new(plan.secrets.iter().map(Vec::as_slice));
     let read = tokio::task::spawn_blocking(move || read_reports(&patterns, &files, masker)).await;
     let mut tested = read.unwrap_or_default();
     // The agent cannot see the reports that steps write on another machine.
