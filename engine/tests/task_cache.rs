@@ -501,7 +501,7 @@ fn a_run_can_disable_the_cache_and_old_results_expire() {
 }
 
 #[test]
-fn wrong_cache_annotations_cause_warnings() {
+fn a_task_that_cannot_be_cached_causes_a_warning() {
     let text = r#"
 apiVersion: tekton.dev/v1
 kind: Task
@@ -509,22 +509,12 @@ metadata: {name: reads, annotations: {tenon.dev/cache: "true"}}
 spec:
   steps:
   - {name: s, image: busybox, env: [{name: T, valueFrom: {secretKeyRef: {name: token, key: k}}}]}
----
-apiVersion: tekton.dev/v1
-kind: Pipeline
-metadata: {name: p}
-spec:
-  tasks:
-  - name: t
-    taskSpec:
-      metadata: {annotations: {tenon.dev/cache: "yes"}}
-      steps: [{name: s, image: busybox}]
 "#;
     let source = tenon_tekton::load::Source { name: "a".to_owned(), text: text.into() };
     let loaded = tenon_tekton::load::load(&[source], &Default::default());
     let found = tenon_engine::task_cache::check(&loaded.bundle.documents);
     let told: Vec<(u32, &str)> = found.iter().map(|it| (it.span.line, it.code)).collect();
-    assert_eq!(told, [(5, "cache/unknown-content"), (16, "cache/annotation")], "{found:?}");
+    assert_eq!(told, [(5, "cache/unknown-content")], "{found:?}");
 }
 
 #[test]

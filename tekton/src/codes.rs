@@ -1,5 +1,9 @@
 //! The error codes of this crate. The comments become `docs/reference/errors.md`.
 
+pub const ANNOTATION_MISPLACED: &str = "annotation/misplaced"; // An annotation or label of Tenon has no effect in this place.
+pub const ANNOTATION_UNKNOWN: &str = "annotation/unknown"; // Tenon has no annotation or label with this name.
+pub const ANNOTATION_VALUE: &str = "annotation/value"; // An annotation or label of Tenon has an invalid value.
+
 pub const DECODE_API_VERSION: &str = "decode/api-version"; // The kind does not exist in this `apiVersion`.
 pub const DECODE_BASE64: &str = "decode/base64"; // A value that must be Base64 is invalid, or is probably plain text.
 pub const DECODE_COPY: &str = "decode/copy"; // An object is defined twice with the same content.
@@ -21,7 +25,7 @@ pub const GRAPH_CYCLE: &str = "graph/cycle"; // The dependencies of the tasks fo
 pub const GRAPH_DUPLICATE: &str = "graph/duplicate"; // Two tasks have the same name.
 pub const GRAPH_MISSING_TASK: &str = "graph/missing-task"; // A task depends on a task that does not exist.
 
-pub const IGNORED_FIELD: &str = "ignored/field"; // A field has no effect, because only Kubernetes obeys it.
+pub const IGNORED_FIELD: &str = "ignored/field"; // A hint for Kubernetes has no effect.
 pub const IGNORED_SETTING: &str = "ignored/setting"; // A setting or a ConfigMap of Tekton has no effect.
 
 pub const REFERENCE_MISSING: &str = "reference/missing"; // No file defines the object.
@@ -38,6 +42,9 @@ pub const SCRIPT_BASH: &str = "script/bash"; // A script contains Bash syntax, b
 pub const TEXT_LITERAL: &str = "text/literal"; // A string is valid, but is probably a mistake.
 
 pub const TOO_LARGE_EXPANSION: &str = "too-large/expansion"; // The documents exceed a limit when they are expanded.
+
+pub const UNSUPPORTED_FIELD: &str = "unsupported/field"; // Only Kubernetes obeys a field that changes a result or restricts a step.
+pub const UNSUPPORTED_SETTING: &str = "unsupported/setting"; // Tenon cannot enforce a setting of Tekton.
 
 pub const VALIDATE_CYCLE: &str = "validate/cycle"; // The dependencies of the tasks form a cycle.
 pub const VALIDATE_DISALLOWED_FIELD: &str = "validate/disallowed-field"; // The field must not be set.

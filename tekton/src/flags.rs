@@ -57,7 +57,8 @@ pub enum Coschedule {
     Workspaces,
     /// Tekton runs all tasks of a PipelineRun on one node.
     Pipelineruns,
-    /// Like `Pipelineruns`, but Tekton also keeps other PipelineRuns away from the node.
+    /// Like `Pipelineruns`, but Tekton also keeps other PipelineRuns away from the node. Only a
+    /// run on Kubernetes can have this value.
     IsolatePipelinerun,
     /// Tekton runs each task on any node.
     Disabled,
@@ -72,6 +73,28 @@ impl Coschedule {
     /// Returns whether a task can bind at most one PersistentVolumeClaim, as it does by default.
     pub fn allows_only_one_claim(&self) -> bool {
         *self == Coschedule::Workspaces
+    }
+}
+
+/// The setting `enforce-nonfalsifiability`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Nonfalsifiability {
+    /// Results are not signed. This is Tekton's default.
+    #[default]
+    None,
+    /// SPIRE signs the results.
+    Spire,
+}
+
+impl Nonfalsifiability {
+    /// Parses the value in the ConfigMap `feature-flags`, in which case does not matter.
+    pub fn parse(text: &str) -> Option<Nonfalsifiability> {
+        serde_json::from_value(text.trim().to_lowercase().into()).ok()
+    }
+
+    pub fn is_none(&self) -> bool {
+        *self == Nonfalsifiability::None
     }
 }
 
@@ -97,6 +120,12 @@ pub struct FeatureFlags {
     /// True if steps get no Git and registry credentials from their ServiceAccount.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub disable_creds_init: bool,
+    /// True if each SSH Secret of a run's ServiceAccounts must have the key `known_hosts`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub require_git_ssh_secret_known_hosts: bool,
+    /// The system that must sign the results of tasks. Only a run on Kubernetes can have one.
+    #[serde(skip_serializing_if = "Nonfalsifiability::is_none")]
+    pub enforce_nonfalsifiability: Nonfalsifiability,
     /// Whether a task can bind several PersistentVolumeClaims.
     #[serde(skip_serializing_if = "Coschedule::allows_only_one_claim")]
     pub coschedule: Coschedule,
@@ -126,6 +155,8 @@ impl Default for FeatureFlags {
             enable_concise_resolver_syntax: false,
             disable_inline_spec: String::new(),
             disable_creds_init: false,
+            require_git_ssh_secret_known_hosts: false,
+            enforce_nonfalsifiability: Nonfalsifiability::None,
             coschedule: Coschedule::default(),
             default_timeout_minutes: 60,
             default_max_matrix_combinations_count: 256,

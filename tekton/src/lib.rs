@@ -6,6 +6,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod annotations;
 pub mod budget;
 pub mod codes;
 pub mod concise_syntax;
@@ -41,6 +42,7 @@ pub mod substitute;
 pub mod suspicious_text;
 pub mod taskrun;
 pub mod trusted;
+pub mod unknown_variables;
 pub mod v1;
 pub mod validate;
 pub mod when;

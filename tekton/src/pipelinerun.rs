@@ -18,6 +18,7 @@ pub use task::{
 
 use serde::{Deserialize, Serialize};
 
+use crate::load::Node;
 use crate::v1::{PipelineTask, TaskSpec};
 
 /// The Task that a task of a Pipeline executes, after its reference was resolved.
@@ -45,4 +46,12 @@ pub fn is_custom_task(task: &PipelineTask) -> bool {
     let by_spec =
         task.task_spec.as_ref().is_some_and(|s| !s.api_version.is_empty() && !s.kind.is_empty());
     by_reference || by_spec
+}
+
+/// Returns whether a written `taskSpec` has a `spec` in a format that only its custom task knows.
+/// The `spec` of Tenon's `Run` is that of a PipelineRun.
+pub(crate) fn has_foreign_spec(task_spec: &Node) -> bool {
+    let text = |key| task_spec.get(key).and_then(Node::as_str);
+    task_spec.get("spec").is_some_and(|spec| !spec.is_null())
+        && (text("apiVersion"), text("kind")) != (Some(TENON_API_VERSION), Some("Run"))
 }

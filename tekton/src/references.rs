@@ -146,6 +146,11 @@ pub fn referenced_objects(object: &Object) -> impl Iterator<Item = (&'static str
     references.map(|to| (to.kind, to.name.into_owned()))
 }
 
+/// Like [`referenced_objects`], but also returns the names that contain variables.
+pub fn referenced_names(object: &Object) -> impl Iterator<Item = (&'static str, String)> {
+    find_references(object, &Budget::new()).into_iter().map(|to| (to.kind, to.name.into_owned()))
+}
+
 /// Returns true if a reference cannot be checked by name: the name is empty, contains variables, or
 /// is a URL for a resolver.
 fn is_unresolved(name: &str) -> bool {

@@ -7,8 +7,8 @@ use serde_json::json;
 use crate::k8s::{ObjectMeta, PersistentVolumeClaim, PersistentVolumeClaimSpec};
 use crate::v1::WorkspaceBinding;
 
-const SNAPSHOT_API_GROUP: &str = "tenon.dev";
-const SNAPSHOT_KIND: &str = "Snapshot";
+pub(crate) const SNAPSHOT_API_GROUP: &str = "tenon.dev";
+pub(crate) const SNAPSHOT_KIND: &str = "Snapshot";
 /// The name prefix of PersistentVolumeClaims that hold a copy of a user's local directory.
 const DIRECTORY_CLAIM_PREFIX: &str = "directory";
 

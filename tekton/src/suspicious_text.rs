@@ -6,11 +6,9 @@ use std::collections::BTreeSet;
 
 use crate::load::{Diagnostic, Document, Node, Severity, Span, Value, with_annotations};
 use crate::object::Object;
-use crate::{codes, resultref, script};
+use crate::unknown_variables::{self, MAX_VARIABLE_LENGTH};
+use crate::{codes, script};
 
-/// Maximum length in bytes of the text between the brackets of a variable. Longer texts in brackets
-/// are not treated as variables.
-const MAX_VARIABLE_LENGTH: usize = 80;
 /// Maximum number of warnings. The position of each one is searched in the text.
 const MAX_WARNINGS: usize = 100;
 
@@ -48,21 +46,6 @@ struct DeclaredNames<'n> {
     /// `{{ revision }}`.
     is_template: bool,
 }
-
-/// The first parts of the variables in a Pipeline and in its embedded Tasks.
-const PREFIXES: [&str; 11] = [
-    "artifacts",
-    "context",
-    "credentials",
-    "finally",
-    "inputs",
-    "params",
-    "results",
-    "step",
-    "steps",
-    "tasks",
-    "workspaces",
-];
 
 /// The names of Tekton's context variables, which describe the run. They are case-sensitive.
 const CONTEXT: [&str; 9] = [
@@ -173,11 +156,9 @@ fn check_prefixes(document: &Document, node: &Node, text: &str, found: &mut Vec<
     if !matches!(document.object, Object::Pipeline(_) | Object::PipelineRun(_)) {
         return;
     }
-    let is_unknown = |name: &&str| {
-        name.len() <= MAX_VARIABLE_LENGTH
-            && name.split_once('.').is_some_and(|(prefix, _)| !PREFIXES.contains(&prefix))
-    };
-    for name in resultref::expressions(text).filter(is_unknown).take(MAX_WARNINGS) {
+    let is_of_task = |name: &&str| name.starts_with("inputs.");
+    for name in unknown_variables::find(text, true).filter(|it| !is_of_task(it)).take(MAX_WARNINGS)
+    {
         let part = format!("$({name})");
         let message = format!("{part} is not a Tekton variable, so it is not replaced");
         let help = "the variables of a Pipeline begin with params, tasks, context or workspaces";

@@ -86,6 +86,12 @@ pub fn validate(args: &ValidateArgs, state_dir: &Path) -> Result<Exit, Failure> 
     pipelines_as_code::check_as_commit(&sources, &mut input);
     input.diagnostics.extend(triggers.diagnostics.iter().cloned());
     input.diagnostics.extend(template_warnings.iter().cloned());
+    for error in tenon_tekton::annotations::check_other_kinds(&sources) {
+        // The error replaces the warning about the resource of a template.
+        input.diagnostics.retain(|it| it.span != error.span || it.source != error.source);
+        input.diagnostics.push(error);
+    }
+    input.diagnostics.extend(tenon_intake::find_unsupported(&input.bundle));
     let valid = !input.has_errors();
     let mut fetched = FetchedReferencesByKey::new();
     if valid {

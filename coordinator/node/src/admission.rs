@@ -25,7 +25,6 @@ use tenon_service::parser::{Job, NoQuestion, Worker};
 use tenon_service::settings;
 use tenon_service::settings::{DEFAULTS_CONFIG_MAP, FLAGS_CONFIG_MAP, TEKTON_NAMESPACE};
 
-use crate::namespace_defaults::{NAMESPACE_KIND, find_invalid_default};
 use crate::{Handle, policies};
 
 /// The maximum estimated memory, in bytes, of a Kubernetes object that a client creates or changes.
@@ -221,8 +220,7 @@ fn check_size(object: &Value) -> Result<usize, Refusal> {
     Some(estimate_size(object)).filter(|size| *size <= MAX_OBJECT_BYTES).ok_or(Refusal::TooLarge)
 }
 
-/// Validates Tekton's settings and VerificationPolicies as its admission webhooks do, and the
-/// defaults of a namespace.
+/// Validates Tekton's settings and VerificationPolicies as its admission webhooks do.
 #[expect(clippy::disallowed_methods, reason = "this runs in a parser")]
 fn check_settings(at: &ObjectPath, object: &Value) -> Result<(), Status> {
     let name = object["metadata"]["name"].as_str().unwrap_or_default();
@@ -231,9 +229,6 @@ fn check_settings(at: &ObjectPath, object: &Value) -> Result<(), Status> {
         ("ConfigMap", TEKTON_NAMESPACE, DEFAULTS_CONFIG_MAP | FLAGS_CONFIG_MAP) => {
             let flags = settings::to_flags(&settings::parse_settings(object));
             ("config", flags.map(drop).map_err(|error| error.to_string()))
-        }
-        (NAMESPACE_KIND, ..) => {
-            return find_invalid_default(object).map(Status::bad_request).map_or(Ok(()), Err);
         }
         _ => return Ok(()),
     };

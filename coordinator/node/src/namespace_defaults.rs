@@ -21,7 +21,7 @@ use tenon_tekton::k8s::ObjectMeta;
 use crate::Handle;
 
 /// The kind of the objects that contain the defaults.
-pub(crate) const NAMESPACE_KIND: &str = "Namespace";
+const NAMESPACE_KIND: &str = "Namespace";
 /// The annotation that decides when claims are saved. Separate copies need snapshots.
 const SNAPSHOTS: &str = "tenon.dev/workspace-snapshots";
 
@@ -62,12 +62,6 @@ pub(crate) fn waits_for_pipeline(submission: &Submission) -> bool {
     submission.to_resolve
         && submission.run_reference().is_some()
         && find_pipeline(submission).is_none()
-}
-
-/// Returns a description of the first invalid default in a Namespace object.
-pub(crate) fn find_invalid_default(namespace: &Value) -> Option<String> {
-    let value = find_values(namespace).find(|value| !matches!(*value, "true" | "false"))?;
-    Some(format!("invalid value {value:?} for {SEPARATE_WORKSPACES}; use \"true\" or \"false\""))
 }
 
 /// Returns the values of a Namespace object's annotation and label, in the order of their precedence.

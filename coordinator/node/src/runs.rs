@@ -127,6 +127,8 @@ impl Handle {
         let namespace = history::namespace_of(&prepared.submission);
         self.check_storage_quota(namespace, is_pull_request, key.as_ref()).await?;
         self.add_policies(&mut prepared.submission, deadline).await?;
+        // The stored settings have changed the flags of the run.
+        prepared.check_settings()?;
         let handle = self.clone();
         let seal = move || Ok(Submit::new(now(), prepared, key, handle.options().key.as_ref())?);
         let mut submit = blocking(seal).await?;

@@ -4,9 +4,9 @@
 use tenon_engine::Submission;
 use tenon_engine::cluster_run::ConversionError;
 
+use super::RequestNotice;
 use super::error::{Error, Result};
 use super::workspaces::copy_directories;
-use super::{RequestNotice, RunRequest};
 use crate::codes;
 
 /// The annotation of a job as JSON. A script cannot match, because its quotes are escaped.
@@ -15,13 +15,9 @@ const JOB_ANNOTATION: &str = r#""tenon.dev/job":"true""#;
 /// Marks the run for execution on a Kubernetes cluster, if required. Returns an error if the run
 /// cannot be executed there. The engine rejects a run that is invalid on every backend.
 pub(super) fn mark_for_cluster(
-    request: &RunRequest,
     submission: &mut Submission,
     remark: &mut dyn FnMut(RequestNotice),
 ) -> Result<()> {
-    if let Some(is_for_cluster) = request.for_cluster {
-        submission.run.set_for_cluster(is_for_cluster);
-    }
     submission.delegated = submission.run.is_for_cluster();
     if !submission.delegated {
         return Ok(());

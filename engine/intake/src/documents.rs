@@ -6,9 +6,11 @@ use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::load::{
     self, Bundle, Diagnostic, LoadResult, Severity, Source, is_for_pipelines_as_code,
 };
-use tenon_tekton::{ignored, references, suspicious_text, validate};
+use tenon_tekton::{
+    annotations, ignored, references, suspicious_text, unknown_variables, validate,
+};
 
-use super::{as_code, checkout, host_lists};
+use super::{as_code, checkout};
 
 /// The YAML documents of a request, after they were loaded and validated.
 #[derive(Clone, Debug, Default)]
@@ -69,12 +71,21 @@ fn check_loaded(
     let mut diagnostics = loaded.diagnostics;
     diagnostics.extend(validate::check_within(&loaded.bundle.documents, flags, budget));
     diagnostics.extend(references::check(&loaded.bundle));
-    diagnostics.extend(suspicious_text::check(&loaded.bundle.documents));
+    let mut suspicious = suspicious_text::check(&loaded.bundle.documents);
+    for mut error in unknown_variables::check(&loaded.bundle.documents) {
+        // The error replaces the warning about the same text, which may know the right variable.
+        let is_same = |it: &mut Diagnostic| it.span == error.span && it.source == error.source;
+        let warning = suspicious.extract_if(.., is_same).last();
+        let helps = [warning.and_then(|it| it.help), error.help.take()];
+        let help = helps.into_iter().flatten().collect::<Vec<_>>().join("; ");
+        diagnostics.push(Diagnostic { help: (!help.is_empty()).then_some(help), ..error });
+    }
+    diagnostics.extend(suspicious);
     diagnostics.extend(ignored::check(&loaded.bundle.documents));
     diagnostics.extend(tenon_builtin::check(&loaded.bundle.documents, flags, budget));
     diagnostics.extend(as_code::check(&loaded.bundle.documents));
     diagnostics.extend(checkout::check(&loaded.bundle.documents));
-    diagnostics.extend(host_lists::check(&loaded.bundle.documents));
+    diagnostics.extend(annotations::check(&loaded.bundle.documents));
     diagnostics.extend(tenon_steps::check(&loaded.bundle.documents));
     diagnostics.extend(tenon_engine::task_cache::check(&loaded.bundle.documents));
     LoadedDocuments { bundle: loaded.bundle, diagnostics }

@@ -1,7 +1,7 @@
 //! Tekton's feature flags and default values, with the names that Tekton uses.
 
 use serde_json::Value;
-use tenon_tekton::flags::{Coschedule, FeatureFlags, ResultsFrom, parse_bool};
+use tenon_tekton::flags::{Coschedule, FeatureFlags, Nonfalsifiability, ResultsFrom, parse_bool};
 use tenon_tekton::k8s::use_stored_spelling;
 use tenon_tekton::load::{Bundle, Diagnostic, Severity, nearest, parse_embedded_tree};
 use tenon_tekton::settings::Defaults;
@@ -17,10 +17,14 @@ const RESULT_SIZE_LIMIT: u32 = 1_572_864;
 const MAX_TEXT_BYTES: usize = 1 << 10;
 /// The Tekton feature flag that compresses termination messages, so that more results fit in them.
 const COMPRESSION_FLAG: &str = "enable-termination-message-compression";
+/// The settings for which an empty value selects the default.
+const OPTIONAL: [&str; 3] =
+    ["coschedule", "enforce-nonfalsifiability", "require-git-ssh-secret-known-hosts"];
 /// The settings whose values Tekton converts to lower case.
-const CASE_INSENSITIVE: [&str; 4] = [
+const CASE_INSENSITIVE: [&str; 5] = [
     "coschedule",
     "enable-api-fields",
+    "enforce-nonfalsifiability",
     "results-from",
     "trusted-resources-verification-no-match-policy",
 ];
@@ -38,6 +42,8 @@ pub fn parse<'a>(
     flags["results-from"] = to_value(serde_json::to_value(ResultsFrom::default()));
     flags["coschedule"] = to_value(serde_json::to_value(Coschedule::default()));
     flags["disable-creds-init"] = false.into();
+    flags["require-git-ssh-secret-known-hosts"] = false.into();
+    flags["enforce-nonfalsifiability"] = to_value(serde_json::to_value(Nonfalsifiability::None));
     let mut defaults = to_value(serde_json::to_value(Defaults::default()));
     let flag_error = |problem: String| {
         let message = format!("{}: {problem}", front.feature_flag());
@@ -56,7 +62,7 @@ pub fn parse<'a>(
             compresses = to_bool()?;
             continue;
         }
-        if ignored::is_ignored_setting(name) || (name == "coschedule" && text.is_empty()) {
+        if ignored::is_ignored_setting(name) || (OPTIONAL.contains(&name) && text.is_empty()) {
             continue;
         }
         let names: Vec<String> = [&flags, &defaults]

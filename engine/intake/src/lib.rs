@@ -37,6 +37,7 @@ mod secret_access;
 mod single_task;
 mod stored;
 mod suggest;
+mod unsupported;
 mod unused;
 mod withheld_token;
 mod workspace_hints;
@@ -47,7 +48,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use tenon_engine::{RunId, Submission, Time};
 use tenon_tekton::flags::FeatureFlags;
-use tenon_tekton::load::{Diagnostic, Document, Source};
+use tenon_tekton::load::{Bundle, Diagnostic, Document, Source};
 use tenon_tekton::object::Object;
 use tenon_tekton::{mask, missing_objects, references};
 
@@ -70,6 +71,7 @@ pub use secret_access::SecretAccess;
 pub use single_task::uses_workspace;
 pub use stored::{StoredObjects, read_stored_secrets};
 pub use suggest::did_you_mean;
+pub use unsupported::find_unsupported;
 pub use unused::{UnusedArgument, find_unmatched_values, unasked};
 pub use withheld_token::{WITHHELD_TOKEN_ANNOTATION, isolate_checkout, withholds_token};
 pub use workspaces::{
@@ -177,13 +179,21 @@ pub fn prepare(
     prepare_with(request, &FetchedReferencesByKey::new(), None, chance, remark)
 }
 
+/// The runs of a request before their remote references are added.
+struct DocumentRuns {
+    /// Each run, with the object from which it was created.
+    runs: Vec<(PreparedRun, Object)>,
+    /// The documents of the request, and the stored objects that they refer to.
+    bundle: Bundle,
+}
+
 fn prepare_documents(
     request: &RunRequest,
     answers: &FetchedReferencesByKey,
     mut shelf: Option<&mut dyn StoredObjects>,
     chance: &mut RunSeed<'_>,
     remark: &mut dyn FnMut(RequestNotice),
-) -> Result<Vec<PreparedRun>> {
+) -> Result<DocumentRuns> {
     params::check_names(request)?;
     let mut input = check(&request.sources, &request.flags);
     let narrowed =
@@ -262,7 +272,7 @@ fn prepare_documents(
         }
         RequestOrigin::CommandLine => {}
     }
-    Ok(prepared)
+    Ok(DocumentRuns { runs: prepared.into_iter().zip(runs).collect(), bundle: input.bundle })
 }
 
 /// Returns the warnings for the documents. If any diagnostic is an error, fails with all

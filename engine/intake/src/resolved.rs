@@ -9,14 +9,15 @@ use tenon_engine::resolved::{Reference, ResolvedReference};
 use tenon_engine::{RunObject, Submission, Time};
 use tenon_tekton::budget::Budget;
 use tenon_tekton::flags::FeatureFlags;
-use tenon_tekton::load::{Severity, Source};
+use tenon_tekton::ignored;
+use tenon_tekton::load::{Document, Severity, Source};
 use tenon_tekton::object::Object;
 
 use super::documents::check_within;
 use super::error::Result;
 use super::{
-    PreparedRun, RequestNotice, RunRequest, RunSeed, StoredObjects, checkout, cluster, native,
-    params, prepare_documents, stored,
+    DocumentRuns, PreparedRun, RequestNotice, RunRequest, RunSeed, StoredObjects, checkout,
+    cluster, native, params, prepare_documents, stored, unsupported,
 };
 
 /// How often the text of a stored object counts for the budget. Copying and parsing cost more
@@ -53,10 +54,15 @@ pub fn prepare_with(
 ) -> Result<Vec<PreparedRun>> {
     let mut shelf = shelf;
     let shelf_for_documents = shelf.as_mut().map(|shelf| &mut **shelf as &mut dyn StoredObjects);
-    let mut prepared = prepare_documents(request, answers, shelf_for_documents, chance, remark)?;
-    for run in &mut prepared {
+    let DocumentRuns { runs, bundle } =
+        prepare_documents(request, answers, shelf_for_documents, chance, remark)?;
+    let mut prepared = Vec::new();
+    for (mut run, object) in runs {
         let budget = Budget::new();
         let submission = &mut run.submission;
+        if let Some(is_for_cluster) = request.for_cluster {
+            submission.run.set_for_cluster(is_for_cluster);
+        }
         let mut add_all = |submission: &mut Submission| {
             let shelf = shelf.as_mut().map(|shelf| &mut **shelf as &mut dyn StoredObjects);
             add_referenced(submission, answers, shelf, &budget);
@@ -74,8 +80,11 @@ pub fn prepare_with(
         }
         crate::host_lists::set_limits(request, submission);
         submission.check_expansion()?;
-        cluster::mark_for_cluster(request, submission, remark)?;
+        cluster::mark_for_cluster(submission, remark)?;
+        run.check_settings()?;
+        unsupported::check_run(&bundle, &object, &run.submission)?;
         run.connect_service_accounts();
+        prepared.push(run);
     }
     Ok(prepared)
 }
@@ -146,7 +155,17 @@ fn add_answer(
     let checked = check_source(&found.source);
     let source = if checked.is_ok() { found.source.clone() } else { serde_json::Value::Null };
     let text = checked.and_then(|()| found.text.clone());
-    let object = text.and_then(|text| parse_object(&found.what, &text, &submission.flags, budget));
+    let document =
+        text.and_then(|text| parse_object(&found.what, &text, &submission.flags, budget));
+    let object = document.and_then(|document| {
+        let is_for_agents = !submission.run.is_for_cluster();
+        match ignored::find_unsupported(&document).first().filter(|_| is_for_agents) {
+            Some(error) => {
+                Err(format!("{}, line {}: {}", document.name(), error.span.line, error.message))
+            }
+            None => Ok(document.object),
+        }
+    });
     let error = match (reference.kind, object) {
         ("Task", Ok(Object::Task(task))) => {
             submission.tasks.insert(key.clone(), *task);
@@ -199,7 +218,7 @@ fn parse_object(
     text: &str,
     flags: &FeatureFlags,
     budget: &Budget,
-) -> std::result::Result<Object, String> {
+) -> std::result::Result<Document, String> {
     let source = Source { name: what.to_owned(), text: first_document(text).into() };
     let input = check_within(&[source], flags, budget).map_err(|why| why.to_string())?;
     let name = input.bundle.documents.first().map(|document| document.name().to_owned());
@@ -225,7 +244,7 @@ fn parse_object(
     // Text without an object, for example a web page, only causes a warning.
     let why = input.diagnostics.first().map(|remark| remark.message.as_str());
     let document = input.bundle.documents.into_iter().next();
-    document.map(|document| document.object).ok_or_else(|| match why {
+    document.ok_or_else(|| match why {
         Some(why) => format!("invalid runtime object: {why}"),
         None => "the document is empty".to_owned(),
     })

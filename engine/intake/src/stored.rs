@@ -133,7 +133,11 @@ fn add_objects(
 }
 
 /// Charges the comparison of a name that may contain variables with `count` other names.
-fn charge_matches(name: &str, count: usize, budget: &Budget) -> std::result::Result<(), Exceeded> {
+pub(super) fn charge_matches(
+    name: &str,
+    count: usize,
+    budget: &Budget,
+) -> std::result::Result<(), Exceeded> {
     budget.charge_operations((MATCH_OPERATIONS + 8 * name.len()).saturating_mul(count))
 }
 

@@ -502,3 +502,115 @@ fn a_connection_to_kubernetes_is_a_secret_that_delegated_runs_do_not_get() {
     asked.for_cluster = Some(true);
     assert!(prepare(&asked).materials.secrets.is_empty());
 }
+
+const GPU_TASK: &str = "{apiVersion: tekton.dev/v1, kind: Task, metadata: {name: train}, \
+    spec: {steps: [{image: cuda, computeResources: {limits: {nvidia.com/gpu: 1}}}]}}";
+
+fn task_run(metadata: &str, spec: &str) -> String {
+    format!(
+        "{{apiVersion: tekton.dev/v1, kind: TaskRun, metadata: {{name: r, {metadata}}}, spec: {{{spec}}}}}"
+    )
+}
+
+/// Returns the code of the first error, or an empty text if the runs can start.
+fn error_code(result: Result<Vec<PreparedRun>>) -> &'static str {
+    match result {
+        Ok(_) => "",
+        Err(Error::Documents(found)) => found[0].code,
+        Err(error) => error.code(),
+    }
+}
+
+#[test]
+fn an_unsupported_field_only_refuses_the_runs_that_use_it_on_agents() {
+    let claim = "{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: data}, \
+                 spec: {volumeName: datasets}}";
+    let inline = "taskSpec: {steps: [{image: a}]}";
+    let bound =
+        format!("{inline}, workspaces: [{{name: w, persistentVolumeClaim: {{claimName: data}}}}]");
+    for (spec, for_cluster, code) in [
+        ("taskRef: {name: train}", false, codes::UNSUPPORTED_FIELD),
+        ("taskRef: {name: train}", true, ""),
+        (&bound, false, codes::UNSUPPORTED_FIELD),
+        (inline, false, ""),
+    ] {
+        let mut asked = request(&[GPU_TASK, claim, &task_run("", spec)].join("\n---\n"));
+        asked.for_cluster = Some(for_cluster);
+        assert_eq!(error_code(prepared(&asked).0), code, "{spec}");
+    }
+}
+
+#[test]
+fn validation_accepts_the_unsupported_fields_of_runs_for_kubernetes() {
+    for (metadata, errors) in [("", 1), ("labels: {tenon.dev/backend: cluster}", 0)] {
+        let asked =
+            request(&[GPU_TASK, &task_run(metadata, "taskRef: {name: train}")].join("\n---\n"));
+        assert_eq!(find_unsupported(&check(&asked.sources, &asked.flags).bundle).len(), errors);
+    }
+}
+
+#[test]
+fn stored_and_fetched_tasks_are_checked_like_files() {
+    let mut chance = RunSeed { now: Time(1), random: &mut || 7 };
+    let gpu = "spec: {steps: [{image: cuda, computeResources: {limits: {nvidia.com/gpu: 1}}}]}";
+    let mut stored = Stored(vec![("Task", "train", gpu)]);
+    let mut answers = FetchedReferencesByKey::new();
+    let asked = request(&task_run("", "taskRef: {name: train}"));
+    let result = prepare_with(&asked, &answers, Some(&mut stored), &mut chance, &mut drop);
+    assert_eq!(error_code(result), codes::UNSUPPORTED_FIELD);
+
+    let remote = "taskRef: {resolver: http, params: [{name: url, value: 'https://a.test/t'}]}";
+    let asked = request(&task_run("", remote));
+    let reference = prepared(&asked).0.unwrap()[0].submission.unresolved().remove(0);
+    let misspelt = "{apiVersion: tekton.dev/v1, kind: Task, spec: {steps: [{image: a}]}, \
+                    metadata: {name: t, annotations: {tenon.dev/allowed-host: none}}}";
+    for (text, cause) in [(GPU_TASK, "nvidia.com/gpu"), (misspelt, "tenon.dev/allowed-hosts?")] {
+        let empty = FetchedReference::nothing(&reference, String::new(), Time(1));
+        answers.insert(reference.key(), FetchedReference { text: Ok(text.to_owned()), ..empty });
+        let runs = prepare_with(&asked, &answers, None, &mut chance, &mut drop).unwrap();
+        let error = runs[0].submission.resolved[&reference.key()].error.clone().unwrap();
+        assert!(error.contains(cause), "{error}");
+    }
+}
+
+#[test]
+fn an_unsupported_setting_only_refuses_runs_on_agents() {
+    let mut asked = request(&task_run("", "taskSpec: {steps: [{image: a}]}"));
+    for setting in [
+        ("enforce-nonfalsifiability", "spire"),
+        ("coschedule", "isolate-pipelinerun"),
+        ("default-pod-template", "securityContext: {sysctls: [{name: a, value: '1'}]}"),
+        ("default-container-resource-requirements", "default: {limits: {nvidia.com/gpu: '1'}}"),
+    ] {
+        asked.flags = flags::parse(RequestOrigin::Api, [setting]).unwrap();
+        for (for_cluster, code) in [(false, codes::INVALID_FEATURE_FLAG), (true, "")] {
+            asked.for_cluster = Some(for_cluster);
+            assert_eq!(error_code(prepared(&asked).0), code, "{setting:?}");
+        }
+    }
+}
+
+#[test]
+fn a_flag_requires_known_hosts_in_the_ssh_secrets_of_the_used_accounts() {
+    for (keys, account, code) in [
+        ("ssh-privatekey: made-up", "ci", codes::INVALID_KNOWN_HOSTS),
+        ("ssh-privatekey: made-up", "default", ""),
+        ("ssh-privatekey: made-up, known_hosts: made-up", "ci", ""),
+    ] {
+        let secret = format!(
+            "{{apiVersion: v1, kind: Secret, type: kubernetes.io/ssh-auth, metadata: {{name: git}}, \
+             stringData: {{{keys}}}}}"
+        );
+        let listed =
+            "{apiVersion: v1, kind: ServiceAccount, metadata: {name: ci}, secrets: [{name: git}]}";
+        let run = task_run(
+            "",
+            &format!("serviceAccountName: {account}, taskSpec: {{steps: [{{image: a}}]}}"),
+        );
+        let mut asked = request(&[&secret, listed, &run].join("\n---\n"));
+        assert_eq!(error_code(prepared(&asked).0), "");
+        let flag = ("require-git-ssh-secret-known-hosts", "true");
+        asked.flags = flags::parse(RequestOrigin::Api, [flag]).unwrap();
+        assert_eq!(error_code(prepared(&asked).0), code, "{keys} {account}");
+    }
+}

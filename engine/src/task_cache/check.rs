@@ -6,7 +6,7 @@ use tenon_tekton::Object;
 use tenon_tekton::load::{Diagnostic, Document, Severity};
 use tenon_tekton::v1::{PipelineSpec, Step, TaskSpec};
 
-use super::recipe::{CACHE, MODE, OFF, REFRESH, check_spec};
+use super::recipe::{CACHE, check_spec};
 use crate::declared_paths::{
     BUILD_CACHE_PATHS, CACHE_PATHS, CLEAN_COPY, GIT_CLONE, INPUTS, check_annotation,
     has_unclosed_bracket, split,
@@ -81,19 +81,6 @@ fn check_task(
     at: &str,
     add_warning: &mut AddWarning<'_>,
 ) {
-    for (key, values) in [(CACHE, ["true", "false"]), (MODE, [OFF, REFRESH])] {
-        if let Some(said) = annotations.get(key).filter(|said| !values.contains(&said.trim())) {
-            let [one, other] = values;
-            let message = format!(
-                "the annotation {key} has the invalid value {said:?}: use {one:?} or {other:?}"
-            );
-            add_warning((
-                codes::CACHE_ANNOTATION,
-                message,
-                format!("{before}metadata.annotations[{key}]"),
-            ));
-        }
-    }
     let key = artifacts::ANNOTATION;
     if let Some(Err(why)) = annotations.get(key).map(|text| artifacts::parse(text)) {
         let message = format!(

@@ -1,6 +1,8 @@
 //! The ConfigMaps that configure a Tekton installation.
 
-use super::{Findings, has_no_effect, is_setting, setting_warning};
+use super::settings::setting_error;
+use super::{Findings, Kind, is_setting, setting_warning};
+use crate::flags::parse_bool;
 use crate::k8s::ConfigMap;
 use crate::load::Node;
 
@@ -83,27 +85,45 @@ fn find_advice(map: &ConfigMap) -> Option<String> {
     Some((*advice).to_owned())
 }
 
+/// Returns a key with which the ConfigMap of a resolver forbids sources of Tasks.
+fn find_restriction(map: &ConfigMap) -> Option<&str> {
+    let restricts = |key: &str, value: &str| match (map.metadata.name.as_str(), key) {
+        ("cluster-resolver-config", "allowed-namespaces") => !["", "*"].contains(&value),
+        ("cluster-resolver-config", "blocked-namespaces") => !value.is_empty(),
+        ("resolvers-feature-flags", _) => {
+            key.ends_with("-resolver") && parse_bool(value) == Some(false)
+        }
+        _ => false,
+    };
+    map.data.iter().find(|(key, value)| restricts(key, value.trim())).map(|(key, _)| key.as_str())
+}
+
 pub(super) fn check(map: &ConfigMap, root: &Node, findings: &mut Findings) {
     let name = root.get("metadata").and_then(|metadata| metadata.get("name"));
     let span = name.unwrap_or(root).span;
     let subject = format!("the ConfigMap {}", super::show_key(&map.metadata.name));
     if let Some(advice) = find_advice(map) {
-        return findings.add(span, has_no_effect(&subject, &advice));
+        let Some(key) = find_restriction(map) else {
+            return findings.add(Kind::Hint, span, &subject, &advice);
+        };
+        let subject = format!("the key {} of {subject}", super::show_key(key));
+        return findings.add(Kind::Unsupported, span, &subject, &format!("remove it; {advice}"));
     }
     if !is_for_settings(map) {
         return;
     }
     if !["", SETTINGS_NAMESPACE].contains(&map.metadata.namespace.as_str()) {
         let advice = format!("a cluster reads it only from the namespace {SETTINGS_NAMESPACE}");
-        findings.add(span, has_no_effect(&subject, &advice));
+        findings.add(Kind::Hint, span, &subject, &advice);
     }
     for entry in root.get("data").and_then(Node::as_map).unwrap_or_default() {
         if findings.is_full() {
             return;
         }
         let value = entry.value.as_str().unwrap_or_default();
-        if let Some(warning) = setting_warning(&entry.key, value) {
-            findings.add(entry.key_span, warning);
+        let describe = if findings.kind == Kind::Hint { setting_warning } else { setting_error };
+        if let Some(message) = describe(&entry.key, value) {
+            findings.add_message(entry.key_span, message);
         }
     }
 }

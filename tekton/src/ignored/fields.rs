@@ -1,14 +1,18 @@
 //! The fields of containers, Pods and claims that only Kubernetes obeys.
 
-use super::{Findings, has_no_effect, show_key};
+use super::{Findings, Kind, show_key};
 use crate::load::{Entry, Node, Value};
+use crate::pipelinerun::has_foreign_spec;
+use crate::snapshots::{SNAPSHOT_API_GROUP, SNAPSHOT_KIND};
 
 /// The keys whose values are containers.
 const CONTAINERS: &[&str] = &["steps", "sidecars", "stepTemplate"];
 const POD_TEMPLATES: &[&str] = &["podTemplate", "taskPodTemplate"];
 /// The name that [`check`] uses for the `spec` of a PersistentVolumeClaim.
 const CLAIM_SPEC: &str = "claim spec";
-const CLAIMS: &[&str] = &[CLAIM_SPEC];
+/// The name that [`check`] uses for the `spec` of a `volumeClaimTemplate`.
+const TEMPLATE_SPEC: &str = "template spec";
+const CLAIMS: &[&str] = &[CLAIM_SPEC, TEMPLATE_SPEC];
 const SECURITY: &[&str] = &["securityContext"];
 /// The keys whose values can contain arbitrary keys of the user.
 const USER_DATA: [&str; 7] =
@@ -20,36 +24,73 @@ const NO_SELINUX: &str = "containers get the SELinux settings of the agent's mac
 const NO_INPUT: &str = "containers have no terminal and no input; use `tenon shell`";
 const NO_MESSAGE: &str = "a sidecar has no termination message";
 
-/// The fields without an effect: the keys of the objects that contain them, their name, the values
-/// that describe what Tenon does anyway, and the advice for other values.
-const IGNORED_FIELDS: [(&[&str], &str, &[&str], &str); 31] = [
+const STARTS_EMPTY: &str =
+    "the claim would start empty; remove the field, and let a task write the files";
+const NO_DEVICES: &str = "the task would get no such device; remove the request, or send the run to \
+    Kubernetes with the label tenon.dev/backend: cluster";
+const NO_BLOCK_DEVICES: &str = "there are no block devices; mount a directory with volumeMounts";
+
+/// The keys of the objects that contain a field, its name, the values that describe what Tenon does
+/// anyway, and the advice for other values.
+type Field = (&'static [&'static str], &'static str, &'static [&'static str], &'static str);
+
+/// The fields that change a result or restrict a step.
+const UNSUPPORTED_FIELDS: &[Field] = &[
+    (&["computeResources"], "claims", &[], NO_DEVICES),
+    (
+        &["podAntiAffinity"],
+        "requiredDuringSchedulingIgnoredDuringExecution",
+        &[],
+        "the tasks could share an agent; select agents with nodeSelector, or let runs take turns \
+         with tenon.dev/concurrency-key",
+    ),
+    (
+        &["volumeMounts"],
+        "mountPropagation",
+        &["None", "HostToContainer"],
+        "other containers would not see the mounts of this one; copy the files to the volume",
+    ),
+    (CLAIMS, "dataSource", &[], STARTS_EMPTY),
+    (CLAIMS, "dataSourceRef", &[], STARTS_EMPTY),
+    (CLAIMS, "selector", &[], STARTS_EMPTY),
+    (CLAIMS, "volumeMode", &["Filesystem"], NO_BLOCK_DEVICES),
+    (CLAIMS, "volumeName", &[], STARTS_EMPTY),
+    (CONTAINERS, "volumeDevices", &[], NO_BLOCK_DEVICES),
+    (
+        SECURITY,
+        "sysctls",
+        &[],
+        "containers would get the default kernel settings; remove the field",
+    ),
+];
+
+/// The fields that only affect performance or placement, or whose absence makes a step fail visibly.
+const HINTS: &[Field] = &[
     (&["affinity"], "podAffinity", &[], USE_NODE_AFFINITY),
-    (&["affinity"], "podAntiAffinity", &[], USE_NODE_AFFINITY),
-    (&["computeResources"], "claims", &[], "no devices are allocated; select agents by label"),
+    (
+        &["podAntiAffinity"],
+        "preferredDuringSchedulingIgnoredDuringExecution",
+        &[],
+        USE_NODE_AFFINITY,
+    ),
     (&["emptyDir"], "medium", &["Memory"], "the volume is on the disk; use `medium: Memory`"),
     (&["lifecycle"], "stopSignal", &[], "a sidecar gets the stop signal of its image"),
     (&["ports"], "hostIP", &[], "no port is published; steps reach a sidecar at localhost"),
     (&["ports"], "hostPort", &[], "no port is published; steps reach a sidecar at localhost"),
     (&["tolerations"], "tolerationSeconds", &[], "a taint never stops a running task"),
-    (&["volumeMounts"], "mountPropagation", &["None"], "containers do not share their mounts"),
     (
         &["volumeMounts"],
-        "recursiveReadOnly",
-        &["Disabled"],
-        "mounts below a read-only volume can be writable",
+        "mountPropagation",
+        &["None", "Bidirectional"],
+        "containers do not see later mounts",
     ),
-    (CLAIMS, "dataSourceRef", &[], "the claim starts empty"),
-    (CLAIMS, "selector", &[], CLAIM_IS_DIRECTORY),
     (CLAIMS, "storageClassName", &[], CLAIM_IS_DIRECTORY),
     (CLAIMS, "volumeAttributesClassName", &[], CLAIM_IS_DIRECTORY),
-    (CLAIMS, "volumeMode", &["Filesystem"], CLAIM_IS_DIRECTORY),
-    (CLAIMS, "volumeName", &[], "the claim starts empty"),
     (CONTAINERS, "restartPolicy", &[], "a sidecar is never restarted"),
     (CONTAINERS, "stdin", &[], NO_INPUT),
     (CONTAINERS, "terminationMessagePath", &["/dev/termination-log"], NO_MESSAGE),
     (CONTAINERS, "terminationMessagePolicy", &["File"], NO_MESSAGE),
     (CONTAINERS, "tty", &[], NO_INPUT),
-    (CONTAINERS, "volumeDevices", &[], "there are no block devices; use volumeMounts"),
     (
         POD_TEMPLATES,
         "dnsPolicy",
@@ -61,8 +102,6 @@ const IGNORED_FIELDS: [(&[&str], &str, &[&str], &str); 31] = [
     (POD_TEMPLATES, "topologySpreadConstraints", &[], USE_NODE_AFFINITY),
     (SECURITY, "seLinuxChangePolicy", &[], NO_SELINUX),
     (SECURITY, "seLinuxOptions", &[], NO_SELINUX),
-    (SECURITY, "supplementalGroupsPolicy", &["Merge"], "users keep the groups from their image"),
-    (SECURITY, "sysctls", &[], "containers get the default kernel settings"),
     (SECURITY, "windowsOptions", &[], "all agents run Linux"),
 ];
 
@@ -76,44 +115,68 @@ pub(super) fn check(owner: &str, node: &Node, findings: &mut Findings) {
             continue;
         }
         check_field(owner, entry, findings);
-        match (owner, &*entry.key) {
-            // The `spec` of a custom task has a format of its own.
-            ("taskSpec", "spec") => {}
-            (_, key) if USER_DATA.contains(&key) => {}
-            ("computeResources", "limits" | "requests") => check_resources(&entry.value, findings),
-            ("PersistentVolumeClaim" | "volumeClaimTemplate", "spec") => {
-                check(CLAIM_SPEC, &entry.value, findings);
-            }
+        // Inside of embedded specs, the case of field names does not matter.
+        let is_key = |name: &str| name.eq_ignore_ascii_case(&entry.key);
+        let is_owner = |name: &str| name.eq_ignore_ascii_case(owner);
+        if USER_DATA.into_iter().any(is_key) || is_key("taskSpec") && has_foreign_spec(&entry.value)
+        {
+            continue;
+        }
+        if is_owner("computeResources") && (is_key("limits") || is_key("requests")) {
+            check_resources(&entry.value, findings);
+        } else if is_owner("PersistentVolumeClaim") && is_key("spec") {
+            check(CLAIM_SPEC, &entry.value, findings);
+        } else if is_owner("volumeClaimTemplate") && is_key("spec") {
+            check(TEMPLATE_SPEC, &entry.value, findings);
+        } else if is_key("resources") && !CLAIMS.contains(&owner) {
             // This is the name of `computeResources` in v1beta1.
-            (_, "resources") if owner != CLAIM_SPEC => {
-                check("computeResources", &entry.value, findings);
-            }
-            (_, key) => check(key, &entry.value, findings),
+            check("computeResources", &entry.value, findings);
+        } else {
+            check(&entry.key, &entry.value, findings);
         }
     }
 }
 
 fn check_field(owner: &str, entry: &Entry, findings: &mut Findings) {
+    let is_key = |name: &str| name.eq_ignore_ascii_case(&entry.key);
+    if owner == TEMPLATE_SPEC && is_key("dataSource") && is_own_snapshot(&entry.value) {
+        return;
+    }
+    let modes = entry.value.as_seq().filter(|_| CLAIMS.contains(&owner) && is_key("accessModes"));
+    if modes.into_iter().flatten().any(|mode| mode.as_str() == Some("ReadWriteOncePod")) {
+        let advice = "several tasks could use the claim at once; use ReadWriteOnce, and order them \
+                      with runAfter or tenon.dev/concurrency-key";
+        findings.add(Kind::Unsupported, entry.key_span, "the access mode ReadWriteOncePod", advice);
+    }
     let value = entry.value.as_str().unwrap_or_default();
-    for (owners, name, harmless, advice) in IGNORED_FIELDS {
-        if name.eq_ignore_ascii_case(&entry.key)
-            && owners.contains(&owner)
+    let fields = if findings.kind == Kind::Hint { HINTS } else { UNSUPPORTED_FIELDS };
+    for (owners, name, harmless, advice) in fields {
+        if is_key(name)
+            && owners.iter().any(|known| known.eq_ignore_ascii_case(owner))
             && !harmless.contains(&value)
         {
-            findings.add(entry.key_span, has_no_effect(name, advice));
+            let subject = match *owners {
+                ["podAntiAffinity" | "computeResources"] => format!("{}.{name}", owners[0]),
+                _ => (*name).to_owned(),
+            };
+            findings.add(findings.kind, entry.key_span, &subject, advice);
         }
     }
 }
 
+/// Returns whether a `dataSource` names files that Tenon has saved.
+fn is_own_snapshot(source: &Node) -> bool {
+    let text = |key| source.get(key).and_then(Node::as_str);
+    text("apiGroup") == Some(SNAPSHOT_API_GROUP) && text("kind") == Some(SNAPSHOT_KIND)
+}
+
 fn check_resources(resources: &Node, findings: &mut Findings) {
-    for entry in resources.as_map().unwrap_or_default() {
-        let advice = match &*entry.key {
-            "cpu" | "memory" => continue,
-            "ephemeral-storage" => "to limit files, write them to an emptyDir with a sizeLimit",
-            _ => "only CPU and memory are allocated, so the task gets no such device",
-        };
-        let subject = format!("the resource {}", show_key(&entry.key));
-        findings.add(entry.key_span, has_no_effect(&subject, advice));
+    for Entry { key, key_span, value } in resources.as_map().unwrap_or_default() {
+        let is_zero = is_unset(value) || value.as_str() == Some("0");
+        if !is_zero && !["cpu", "memory", "ephemeral-storage"].contains(&&**key) {
+            let subject = format!("the resource {}", show_key(key));
+            findings.add(Kind::Unsupported, *key_span, &subject, NO_DEVICES);
+        }
     }
 }
 

@@ -22,15 +22,6 @@ pub(super) fn locate(root: &Node, field_path: &str) -> Span {
     find_node(root, field_path).span()
 }
 
-impl super::Document {
-    /// Returns the position of `length` bytes in the string at a field path, starting at `offset`.
-    pub fn locate_in_text(&self, field_path: &str, offset: usize, length: usize) -> Span {
-        let place = find_node(&self.root, field_path);
-        let Some(text) = place.node.as_str() else { return place.span() };
-        crate::script::position::locate(&self.source.text, place.node, text, offset, length)
-    }
-}
-
 /// Returns the position of a field's key in the YAML tree of a document. See
 /// [`super::Document::locate_key`].
 pub(super) fn locate_key(root: &Node, field_path: &str) -> Span {

@@ -358,6 +358,11 @@ pub fn parse_values(text: &str) -> Option<Vec<Node>> {
     all_roots(yaml::parse(text))
 }
 
+/// Returns the objects in a text, including the items of lists. Skips documents with YAML errors.
+pub(crate) fn parse_objects(text: &str) -> impl Iterator<Item = Node> {
+    yaml::parse(text).documents.into_iter().flat_map(|(_, root)| kinds::list_items(root))
+}
+
 /// Like [`parse_values`], with work in proportion to the text. If aliases would add too much, each
 /// value only occurs where it is written.
 pub(crate) fn parse_written_values(text: &str) -> Option<Vec<Node>> {

@@ -1,6 +1,7 @@
 //! Generates pages of `docs/reference` from the code, and checks that the committed pages are
 //! current. `cargo xtask fix` updates them.
 
+mod annotations;
 mod commands;
 mod crates;
 mod errors;

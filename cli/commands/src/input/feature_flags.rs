@@ -49,6 +49,9 @@ pub fn parse_settings(text: &str) -> Result<Settings, String> {
     for document in &loaded.bundle.documents {
         let Object::ConfigMap(map) = &document.object else { continue };
         if ignored::is_for_other_component(map) {
+            if let Some(error) = ignored::find_unsupported(document).pop() {
+                return Err(format!("line {}: {}", error.span.line, error.message));
+            }
             let warnings = ignored::check_document(document).into_iter();
             settings.warnings.extend(warnings.map(|warning| warning.message));
             continue;

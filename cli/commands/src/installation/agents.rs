@@ -24,7 +24,7 @@ type Defined<'a> = (&'a Object, &'a PlannedTask);
 pub fn steps(installation: &Installation, plans: &Plans<'_>) -> Vec<Finding> {
     let tasks = plans.tasks().map(|(run, task)| (run.definition_of(task, installation), task));
     let tasks: Vec<Defined<'_>> = tasks.collect();
-    with_objects([options_step(&tasks), size_step(&tasks), devices_step(&tasks)])
+    with_objects([options_step(&tasks), size_step(&tasks)])
 }
 
 fn describe((object, task): &Defined<'_>) -> String {
@@ -135,17 +135,4 @@ fn size_step(tasks: &[Defined<'_>]) -> Finding {
             step.about([found.0]).details([format!("{}: {size} MiB of memory", describe(found))]);
     }
     step
-}
-
-fn devices_step(tasks: &[Defined<'_>]) -> Finding {
-    let users =
-        tasks.iter().filter_map(|found| Some((found, found.1.needs.device_warning.as_ref()?)));
-    let step = Finding::new(
-        "devices",
-        "Agents give tasks no GPUs or other devices. Keep these runs on Kubernetes, as \
-         docs/operate/clusters.md describes.",
-    );
-    step.about(users.clone().map(|(found, _)| found.0))
-        .limited_details(users.map(|(found, warning)| format!("{}: {warning}", describe(found))))
-        .blocking()
 }

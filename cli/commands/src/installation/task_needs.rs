@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::json;
 use tenon_engine::Requirements;
 use tenon_engine::plan::Term;
-use tenon_task::pod::{BuildError, KeysByName, PodPlan, device_warning, dry_run};
+use tenon_task::pod::{BuildError, KeysByName, PodPlan, dry_run};
 use tenon_tekton::pod::{HostPermission, Pod, Requests};
 
 use super::category::Category;
@@ -26,8 +26,6 @@ pub struct TaskNeeds {
     pub credentials: Vec<String>,
     /// Whether a container seems to use the Pod's access to Kubernetes.
     pub uses_cluster: bool,
-    /// The agent's warning about a device, such as a GPU.
-    pub device_warning: Option<String>,
     pub agent: AgentNeeds,
     pub requests: Requests,
 }
@@ -90,7 +88,6 @@ impl TaskNeeds {
             data,
             credentials: pod.credential_secrets.clone(),
             uses_cluster: containers.any(container_uses_cluster),
-            device_warning: device_warning(pod),
             agent: AgentNeeds {
                 permissions,
                 has_own_users: pod.own_users,

@@ -3,9 +3,10 @@
 
 use serde_json::Value;
 use tenon_tekton::flags::FeatureFlags;
-use tenon_tekton::load::{Document, Severity, Source, load};
+use tenon_tekton::load::{Diagnostic, Document, Severity, Source, load};
 use tenon_tekton::object::{KINDS, Object};
 use tenon_tekton::validate::validate_document;
+use tenon_tekton::{annotations, ignored, unknown_variables};
 
 use super::ValidatedObject;
 use crate::convert;
@@ -25,10 +26,12 @@ pub fn admit(
     unknown: FieldValidation,
     flags: &FeatureFlags,
 ) -> Result<ValidatedObject, Status> {
-    if kind.group == tenon_triggers::GROUP {
-        return admit_triggers_object(kind, object);
-    }
     if !KINDS.contains(&kind.kind) {
+        let source = Source { name: kind.kind.to_owned(), text: object.to_string().into() };
+        refuse(&annotations::check_other_kinds(&[source]))?;
+        if kind.group == tenon_triggers::GROUP {
+            return admit_triggers_object(kind, object);
+        }
         return Ok(ValidatedObject { object: convert::stored(kind, object), warnings: Vec::new() });
     }
     let mut warnings = Vec::new();
@@ -68,10 +71,15 @@ pub fn admit(
         if let Some(document) = loaded.bundle.documents.pop() {
             warnings.extend(others.into_iter().map(|diagnostic| diagnostic.message));
             validate(&document, flags)?;
-            // The caller warns about ignored kinds, and the submission about the fields of a run.
+            // The caller warns about ignored kinds, and the submission checks the fields of a run.
             if !kind.is_ignored && !matches!(kind.kind, "PipelineRun" | "TaskRun") {
-                let ignored = tenon_tekton::ignored::check_document(&document);
-                warnings.extend(ignored.into_iter().map(|warning| warning.message));
+                let unsupported = ignored::find_unsupported(&document);
+                // A run on Kubernetes can use any Task or Pipeline.
+                if !kind.is_tektons() {
+                    refuse(&unsupported)?;
+                }
+                let found = unsupported.into_iter().chain(ignored::check_document(&document));
+                warnings.extend(found.map(|warning| warning.message));
             }
             let mut object = to_json(document.object);
             tenon_tekton::k8s::use_kubernetes_spelling(&mut object);
@@ -150,11 +158,23 @@ fn spec_with_defaults(run: &Value, flags: &FeatureFlags) -> Value {
 fn validate(document: &Document, flags: &FeatureFlags) -> Result<(), Status> {
     let errors = validate_document(document, flags);
     if errors.is_empty() {
-        return Ok(());
+        let documents = std::slice::from_ref(document);
+        return refuse(
+            &[unknown_variables::check(documents), annotations::check(documents)].concat(),
+        );
     }
     let errors: Vec<String> = errors.iter().map(ToString::to_string).collect();
     let message = format!("validation failed: {}", errors.join("\n"));
     Err(webhook_error("validation.webhook.pipeline.tekton.dev", &message))
+}
+
+/// Fails if there are any errors from Tenon's own rules.
+fn refuse(errors: &[Diagnostic]) -> Result<(), Status> {
+    if errors.is_empty() {
+        return Ok(());
+    }
+    let messages: Vec<&str> = errors.iter().map(|error| error.message.as_str()).collect();
+    Err(Status::bad_request(messages.join("\n")))
 }
 
 fn webhook_error(webhook: &str, message: &str) -> Status {
@@ -208,5 +228,40 @@ fn remove_field(object: &mut Value, path: &str) {
             }
         }
         _ => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    /// Returns the warnings for an object, or the message with which it is refused.
+    fn apply(api_version: &str, kind: &str, mut object: Value) -> Result<Vec<String>, String> {
+        (object["apiVersion"], object["kind"]) = (api_version.into(), kind.into());
+        object["metadata"]["name"] = "a".into();
+        let kind = crate::kinds::find_object(api_version, kind).unwrap();
+        let admitted = admit(kind, object, FieldValidation::Strict, &FeatureFlags::default());
+        admitted.map(|admitted| admitted.warnings).map_err(|status| status.message)
+    }
+
+    #[test]
+    fn an_object_with_a_misspelt_annotation_is_refused() {
+        let object = json!({"metadata": {"annotations": {"tenon.dev/separate-workspace": "true"}}});
+        for kind in ["Namespace", "ConfigMap"] {
+            let message = apply("v1", kind, object.clone()).unwrap_err();
+            assert!(message.ends_with("did you mean tenon.dev/separate-workspaces?"), "{message}");
+        }
+    }
+
+    #[test]
+    fn a_claim_with_a_source_is_refused_but_a_task_with_a_device_is_stored() {
+        let claim = json!({"spec": {"volumeName": "datasets"}});
+        assert!(apply("v1", "PersistentVolumeClaim", claim).unwrap_err().contains("volumeName"));
+
+        let step = json!({"image": "a", "computeResources": {"limits": {"nvidia.com/gpu": "1"}}});
+        let warnings = apply("tekton.dev/v1", "Task", json!({"spec": {"steps": [step]}})).unwrap();
+        assert!(warnings[0].contains("nvidia.com/gpu"), "{warnings:?}");
     }
 }

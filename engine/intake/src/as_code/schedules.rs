@@ -6,7 +6,8 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use tenon_tekton::load::{Diagnostic, Document, Severity};
+use tenon_tekton::annotations::suggest;
+use tenon_tekton::load::{Diagnostic, Document};
 use tenon_tekton::names::is_subdomain;
 
 use super::annotations::get;
@@ -49,25 +50,18 @@ pub fn find_schedules(documents: &[Document], check: CronCheck) -> Vec<(&Documen
     runs.map(|run| (run, parse_annotation(run, check, &mut count))).collect()
 }
 
-/// Returns the errors in the schedules of runs, and a warning for each other object that has the
-/// annotation.
+/// Returns the errors in the schedules of runs.
 pub fn check_schedules(documents: &[Document], check: CronCheck) -> Vec<Diagnostic> {
     let runs = find_schedules(documents, check).into_iter();
     let errors = runs.filter_map(|(_, lines)| Some(*lines.err()?));
-    let misplaced = documents.iter().filter(|document| {
-        !is_run(document) && annotations(document).contains_key(SCHEDULE_ANNOTATION)
-    });
-    let warnings = misplaced.map(|document| {
-        let message = format!("a {} cannot have a schedule", document.object.kind());
-        let error = create_error(document, &message, "move the annotation to a PipelineRun");
-        Diagnostic { severity: Severity::Warning, ..error }
-    });
-    errors.chain(warnings).collect()
+    errors.filter(|error| error.code == codes::ANNOTATION_SCHEDULE).collect()
 }
 
 /// Parses the annotation of a run. `count` is the number of lines in all runs so far.
 fn parse_annotation(run: &Document, check: CronCheck, count: &mut usize) -> ParsedLines {
-    let text = annotations(run).get(SCHEDULE_ANNOTATION).map_or("", String::as_str);
+    let Some(text) = annotations(run).get(SCHEDULE_ANNOTATION) else {
+        return find_misspelt_key(run).map_or(Ok(Vec::new()), |error| Err(Box::new(error)));
+    };
     let mut lines = Vec::new();
     for written in text.lines().map(strip_comment).filter(|line| !line.is_empty()) {
         let fail = |message: &str, help: &str| {
@@ -93,6 +87,18 @@ fn parse_annotation(run: &Document, check: CronCheck, count: &mut usize) -> Pars
         }
     }
     Ok(lines)
+}
+
+/// Returns the error of a run whose schedule has a misspelt key. Such a run never starts, so it would
+/// not report the error itself.
+fn find_misspelt_key(run: &Document) -> Option<Diagnostic> {
+    let metadata = run.object.metadata()?;
+    let mut keys = metadata.annotations.keys().chain(metadata.labels.keys());
+    let is_meant = |key: &&String| {
+        *key == SCHEDULE_ANNOTATION || suggest(key).is_some_and(|it| it == SCHEDULE_ANNOTATION)
+    };
+    keys.find(is_meant)?;
+    tenon_tekton::annotations::check(std::slice::from_ref(run)).into_iter().next()
 }
 
 /// Removes a comment from a line. Inside a field, `#` selects a weekday of the month, as in `5#3`.
@@ -141,6 +147,16 @@ mod tests {
     fn each_line_has_a_cron_expression_and_may_have_a_zone_or_a_comment() {
         let lines = parse("# nightly\n0  3 * * *\n\n0 4 * * 5#3 Asia/Tokyo # monthly\n0 3 * * *");
         assert_eq!(lines.unwrap(), ["0 3 * * *|", "0 4 * * 5#3|Asia/Tokyo"]);
+    }
+
+    #[test]
+    fn a_misspelt_key_is_an_error_instead_of_no_schedule() {
+        let text = "{apiVersion: tekton.dev/v1, kind: PipelineRun, spec: {}, \
+                    metadata: {name: a, annotations: {tenon.dev/schedules: '0 3 * * *'}}}";
+        let source = Source { name: "a.yaml".to_owned(), text: text.into() };
+        let documents = load(&[source], &FeatureFlags::default()).bundle.documents;
+        let error = find_schedules(&documents, |_, _| Ok(())).remove(0).1.unwrap_err();
+        assert_eq!(error.code, codes::ANNOTATION_UNKNOWN);
     }
 
     #[test]

@@ -102,7 +102,7 @@ fn agents_get_their_options_without_a_change_to_this_machine() {
     let path = directory.path().join("cache");
     let mut spec = task_spec(json!({
         "securityContext": {"privileged": true},
-        "computeResources": {"requests": {"cpu": "8"}, "limits": {"nvidia.com/gpu": "1"}},
+        "computeResources": {"requests": {"cpu": "8"}},
     }));
     spec["volumes"] =
         json!([{"name": "cache", "hostPath": {"path": path, "type": "DirectoryOrCreate"}}]);
@@ -125,7 +125,6 @@ fn agents_get_their_options_without_a_change_to_this_machine() {
     assert_eq!(finding(&report, "agent-options")["commands"], expected);
     assert!(details(&report, "agent-options").contains("a machine with kubernetes.io/arch=arm64"));
     assert_eq!(finding(&report, "agent-size")["details"], json!(["push: 8 CPUs"]));
-    assert!(details(&report, "devices").contains("nvidia.com/gpu"), "{report}");
     assert_eq!(names(&report["works"]), ["buildah"]);
     assert!(!path.exists());
 }
