@@ -125,7 +125,7 @@ fn agents_get_their_options_without_a_change_to_this_machine() {
     assert_eq!(finding(&report, "agent-options")["commands"], expected);
     assert!(details(&report, "agent-options").contains("a machine with kubernetes.io/arch=arm64"));
     assert_eq!(finding(&report, "agent-size")["details"], json!(["push: 8 CPUs"]));
-    assert_eq!(names(&report["works"]), ["buildah"]);
+    assert_eq!(names(&report["works"]), ["push", "buildah"]);
     assert!(!path.exists());
 }
 
