@@ -76,7 +76,7 @@ async fn new_runs_get_the_default_and_reruns_keep_what_they_had() {
     let refusal = set_default(node, "yes").await;
     assert_eq!(refusal.status, 400);
     let message = text(&refusal.json()["message"]);
-    assert!(message.contains(&format!("invalid value \"yes\" for {SEPARATE}")), "{message}");
+    assert!(message.contains(&format!("{SEPARATE} has the invalid value \"yes\"")), "{message}");
     assert_eq!(set_default(node, "true").await.status, 200);
 
     let after = submit(node, "default", pipeline_run("after", json!({}))).await;
@@ -108,6 +108,10 @@ async fn a_run_or_its_pipeline_overrides_the_default() {
     ] {
         let run = submit(node, "default", pipeline_run(name, metadata.clone())).await;
         assert_eq!(annotation_of(node, &run).await == "true", is_added, "{name} on the run");
+        // Only a run can disable snapshots.
+        if name == "unsaved" {
+            continue;
+        }
         let pipeline = object("Pipeline", name, metadata, &pipeline_spec());
         let spec = json!({"pipelineRef": {"name": name}});
         let run = object("PipelineRun", &format!("of-{name}"), json!({}), &spec);

@@ -143,14 +143,8 @@ apiVersion: tekton.dev/v1
 kind: Pipeline
 metadata: {name: p, labels: {tenon.dev/main-branch: 'true'}}
 spec: {tasks: [{name: t, taskSpec: {steps: [{image: busybox, script: 'true'}]}}]}";
-    let id = text(&team.submit(manifest).await["run"]["id"]);
-    cancel(&team, &id).await;
-    let events = team.node().get(&format!("/v1/runs/{id}/events")).await.body;
-    let events = String::from_utf8(events).unwrap();
-    assert!(events.contains("run-end") && !events.contains("main-branch\":\"true"), "{events}");
-    let path = "/apis/tekton.dev/v1/namespaces/default/pipelineruns/manual";
-    let run = team.node().get(path).await.json();
-    assert_eq!(run["metadata"]["labels"]["tenon.dev/main-branch"], "false", "{run:#}");
+    let refusal = team.submit(manifest).await;
+    assert_eq!(refusal["details"][0]["code"], "annotation/misplaced", "{refusal:#}");
     team.stop().await;
 }
 
