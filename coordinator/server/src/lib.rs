@@ -152,8 +152,8 @@ impl Default for Limits {
 /// The configuration of the API server.
 #[derive(Clone, Debug, Default)]
 pub struct ServerOptions {
-    /// Whether a server without authentication may listen on an address that other machines can
-    /// reach.
+    /// Whether a server without authentication serves everybody, and may listen on an address that
+    /// other machines can reach. Otherwise, it only serves its own user and root.
     pub insecure: bool,
     /// The certificate and key for TLS. If they are set, clients must authenticate. `None` disables
     /// both TLS and authentication.
@@ -227,6 +227,7 @@ pub async fn serve(
     let authorization = Authorization {
         node: node.clone(),
         secured,
+        insecure: options.insecure,
         has_sign_in: options.sign_in.is_some(),
         audit: options.audit.clone(),
         names: options.names.into(),
@@ -312,8 +313,9 @@ pub async fn serve(
     };
     let ready = listen::ConnectionSenders { http1, http2 };
     let (identity, public) = (options.identity, options.public);
+    let owners = (!secured && !options.insecure).then(access::LocalUsers::of_this_process);
     let listening =
-        listen::listen(incoming, identity, public, options.limits, options.audit, ready);
+        listen::listen(incoming, identity, public, owners, options.limits, options.audit, ready);
     let plain = plain.map(Ok);
     let serving = async { tokio::try_join!(listening, plain, serving.map_err(Fault::internal)) };
     tokio::select! {

@@ -4,6 +4,7 @@ mod budgets;
 mod cached_files;
 mod host_steps;
 mod isolation;
+mod other_users;
 mod parsers;
 mod project_inputs;
 mod projects;

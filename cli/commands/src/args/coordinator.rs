@@ -71,8 +71,8 @@ pub struct CoordinatorArgs {
     #[arg(long, conflicts_with = "insecure", help_heading = SECURITY)]
     pub tls: bool,
 
-    /// Accept connections from other machines without TLS and tokens, so that everybody who can
-    /// connect can do everything
+    /// Accept connections from other users and machines without TLS and tokens, so that everybody
+    /// who can connect can do everything
     #[arg(long, help_heading = SECURITY)]
     pub insecure: bool,
 

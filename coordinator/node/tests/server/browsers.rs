@@ -68,3 +68,20 @@ async fn programs_and_own_pages_can_start_runs() {
     assert_eq!(answer.json()["runs"].as_array().map(Vec::len), Some(8));
     server.stop().await;
 }
+
+#[tokio::test]
+async fn an_unknown_host_name_only_reaches_the_probes() {
+    let server = Server::start(Limits::default()).await;
+    for (host, path, status) in [
+        ("evil.example:7070", "/v1/runs", 403),
+        ("evil.example", "/api/v1/namespaces/default/configmaps", 403),
+        ("a{b}.evil.example", "/v1/runs", 403),
+        ("evil.example", "/healthz", 200),
+        ("ci.example.com", "/v1/runs", 200),
+    ] {
+        let request = format!("GET {path} HTTP/1.1\r\nhost: {host}\r\nconnection: close\r\n\r\n");
+        let answer = parse(server.raw(request.as_bytes()).await.as_bytes());
+        assert_eq!(answer.status, status, "{host}{path}: {answer:?}");
+    }
+    server.stop().await;
+}

@@ -12,7 +12,7 @@ use crate::runs::public::PublicRepository;
 /// The authenticated identity of a client.
 #[derive(Clone, Debug)]
 pub enum CallerIdentity {
-    /// The server has no authentication. Every client may do everything.
+    /// The server has no tokens, and lets this client do everything.
     AuthDisabled,
     /// The client has no valid credentials, for the reason in the error.
     Unauthenticated(Fault),

@@ -28,6 +28,7 @@ use tokio_util::either::Either;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::transport::server::{Connected, TcpIncoming};
 
+use super::LocalUsers;
 use super::connection_memory::ConnectionMemory;
 use super::write_turn::WriteTurn;
 use crate::Limits;
@@ -51,6 +52,8 @@ pub struct ConnectionInfo {
     /// The client certificate, signed by the cluster's CA, or `None` if the client sent none. Holds
     /// an error message if the certificate cannot be parsed.
     pub certificate: Option<Result<Arc<Certificate>, String>>,
+    /// Whether the client is known to run on this machine as the coordinator's user or as root.
+    pub is_from_owner: bool,
     /// Closes the connection at once if it is cancelled.
     pub closing: CancellationToken,
     /// Tracks the memory of the connection.
@@ -63,6 +66,7 @@ impl ConnectionInfo {
         ConnectionInfo {
             from,
             certificate: None,
+            is_from_owner: false,
             closing: CancellationToken::new(),
             memory: Arc::default(),
         }
@@ -79,10 +83,12 @@ pub struct ConnectionSenders {
 }
 
 /// Accepts connections and passes them to the HTTP servers, until the HTTP/2 server has stopped.
+/// With `owners`, also finds out whether each client is one of these users.
 pub async fn listen(
     mut incoming: TcpIncoming,
     identity: Option<SharedIdentity>,
     public: Option<Arc<PublicCertificate>>,
+    owners: Option<LocalUsers>,
     limits: Limits,
     audit: Option<Audit>,
     ready: ConnectionSenders,
@@ -142,7 +148,7 @@ pub async fn listen(
         number += 1;
         let handshake = handshakes.spawn(async move {
             let Ok(from) = stream.peer_addr() else { return number };
-            match start_connection(stream, from, acceptor, limits, permit).await {
+            match start_connection(stream, from, acceptor, owners, limits, permit).await {
                 Ok(io) if io.first_bytes == HTTP2_PREFACE => drop(ready.http2.send(Ok(io)).await),
                 Ok(io) => drop(ready.http1.send(io).await),
                 Err(Some(why)) => {
@@ -164,11 +170,15 @@ async fn start_connection(
     stream: TcpStream,
     from: SocketAddr,
     acceptor: Option<TlsAcceptor>,
+    owners: Option<LocalUsers>,
     limits: Limits,
     permit: OwnedSemaphorePermit,
 ) -> Result<AcceptedConnection, Option<String>> {
     let late = |what: &str| Some(format!("timeout while waiting for {what}"));
     let mut connection = ConnectionInfo::new(from);
+    if let Some(owners) = owners {
+        connection.is_from_owner = owners.own_client_of(&stream).await;
+    }
     let mut stream = match acceptor {
         None => Either::Left(stream),
         Some(acceptor) => {

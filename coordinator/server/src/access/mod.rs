@@ -4,9 +4,9 @@
 //! of a request, and [`authorize`] is the middleware that every request passes.
 //!
 //! A server with a TLS certificate only accepts TLS, and checks the permissions of every client
-//! with the table of [`methods()`]. A server without a certificate lets every client do
-//! everything. It therefore only listens on loopback addresses, unless the option `--insecure` is
-//! set.
+//! with the table of [`methods()`]. A server without a certificate lets its own user and root do
+//! everything, and treats other users as anonymous. Only with the option `--insecure` does it listen
+//! on other addresses than loopback, and let every client do everything.
 
 mod anonymous;
 mod caller;
@@ -16,6 +16,7 @@ mod failed_logins;
 mod frame_meter;
 pub mod http1;
 pub mod listen;
+mod local_users;
 mod methods;
 mod origin;
 mod permissions;
@@ -24,6 +25,7 @@ mod request_size;
 mod response_body;
 mod reverse_proxy;
 mod revocable_body;
+mod socket_owner;
 mod unread_responses;
 mod write_turn;
 
@@ -50,6 +52,7 @@ pub use clients::{Account, Clients};
 pub use connection_memory::ConnectionBudgets;
 pub use failed_logins::{FailedLogins, network_of};
 pub use listen::ConnectionInfo;
+pub use local_users::LocalUsers;
 pub use methods::{Method, MethodAccess, NamespaceAccess, method, methods};
 
 use super::audit::{CalledMethod, describe_call, outcome_of};
@@ -92,6 +95,8 @@ pub struct Authorization {
     pub node: Handle,
     /// Whether clients must authenticate. This is the case if the server uses TLS.
     pub secured: bool,
+    /// Whether every client has full access if the server does not use TLS.
+    pub insecure: bool,
     /// Whether single sign-on is configured.
     pub has_sign_in: bool,
     /// The audit log, or `None` if the server has none.
@@ -134,7 +139,12 @@ pub async fn authorize(
     let credential = authorization.secured.then(|| Credential::of(&request, connection.as_ref()));
     let identity = match credential {
         Some(credential) => authorization.identify(&credential).await,
-        None => Ok(CallerIdentity::AuthDisabled),
+        None if authorization.insecure
+            || connection.as_ref().is_some_and(|it| it.is_from_owner) =>
+        {
+            Ok(CallerIdentity::AuthDisabled)
+        }
+        None => Ok(CallerIdentity::Unauthenticated(local_users::other_user_error())),
     };
     let trust = authorization.node.trust();
     let proxies = &authorization.proxies;
@@ -156,7 +166,11 @@ pub async fn authorize(
     let is_kubernetes = kubernetes::is_kubernetes_path(request.uri().path());
     let name = grpc_method(request.uri().path()).map(str::to_owned);
     let is_grpc = name.is_some() || is_grpc(&request);
-    let names = (!authorization.secured).then_some(&*authorization.names);
+    let route = open_route(request.method().as_str(), request.uri().path());
+    let open_method = name.as_deref().filter(|name| is_open_method(name)).or(route);
+    // Probes and badges reveal nothing, and their clients use all kinds of host names.
+    let is_open_read = open_method.is_some_and(|name| !is_mutating(name));
+    let names = (!authorization.secured && !is_open_read).then_some(&*authorization.names);
     // A browser adds a cookie to requests from any web page, but never an `Authorization` header. A
     // request with such a header is therefore safe, whatever page has sent it.
     let has_token =
@@ -165,8 +179,6 @@ pub async fn authorize(
         if has_token { Ok(()) } else { origin::check(&request, names) }.and_then(|()| {
             name.as_deref().map_or_else(|| Ok(caller.clone()), |name| caller.for_method(name))
         });
-    let route = open_route(request.method().as_str(), request.uri().path());
-    let open_method = name.as_deref().filter(|name| is_open_method(name)).or(route);
     let refuse = |fault: Fault| {
         let outcome = AuditOutcome(fault.code().to_owned());
         let mut response = if is_grpc {

@@ -1,6 +1,6 @@
 //! Protection against cross-site requests. A browser lets any web page send requests to any server
 //! that the browser can reach. The server therefore rejects requests from pages of other sites, if
-//! the requests could change something.
+//! the requests could change something, or if the page could read the response.
 
 use std::net::IpAddr;
 
@@ -15,23 +15,26 @@ pub fn is_web_socket(headers: &HeaderMap) -> bool {
     text(headers, header::UPGRADE.as_str()).is_some_and(|it| it.eq_ignore_ascii_case("websocket"))
 }
 
-/// Rejects cross-site requests that would modify state or open a WebSocket.
+/// Rejects requests for an unknown host name, and cross-site requests that would modify state or
+/// open a WebSocket.
 ///
 /// `names` lists the additional host names that are allowed when TLS is disabled. With TLS, pass
 /// `None`, because the browser verifies the host name against the certificate.
 pub fn check(request: &Request, names: Option<&[String]>) -> Result<()> {
+    let target = target_host(request);
+    // Browsers use HTTP/2 only with TLS.
+    if let Some(names) = names.filter(|_| request.version() < Version::HTTP_2)
+        && let Some(host) = text(request.headers(), header::HOST.as_str())
+        && !target.as_ref().is_some_and(|target| is_own(target.host(), names))
+    {
+        let host = target.as_ref().map_or(host, Authority::host);
+        let message = format!("{host} is not a host name of this coordinator");
+        return Err(Fault::new(codes::DENIED_HOST, message)
+            .hint("if the host name is correct, start the coordinator with --host-name"));
+    }
     let is_read = [Method::GET, Method::HEAD, Method::OPTIONS].contains(request.method());
     if is_read && !is_web_socket(request.headers()) {
         return Ok(());
-    }
-    let target = target_host(request);
-    // Browsers use HTTP/2 only with TLS.
-    if let (Some(names), Some(host), true) = (names, &target, request.version() < Version::HTTP_2)
-        && !is_own(host.host(), names)
-    {
-        let message = format!("{} is not a host name of this coordinator", host.host());
-        return Err(Fault::new(codes::DENIED_HOST, message)
-            .hint("if the host name is correct, start the coordinator with --host-name"));
     }
     let text = |name| text(request.headers(), name);
     let is_foreign = match text("sec-fetch-site") {
