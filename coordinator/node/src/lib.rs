@@ -25,6 +25,7 @@ mod command_support;
 mod disk;
 mod event_delivery;
 mod executors;
+pub mod external_keys;
 mod full_disks;
 mod handle;
 pub mod host_lists;

@@ -1,6 +1,7 @@
 //! API operations for the lists of hosts with which operators limit the connections of tasks.
 
 use tenon_fault::{Fault, Result, codes};
+use tenon_node::external_keys::ExternalKeys;
 use tenon_node::host_lists::{HOST_LIST, ListTarget, StoredHostList};
 use tenon_proto::control::v1::{
     HostList, ListHostListsRequest, ListHostListsResponse, RemoveHostListRequest,
@@ -51,10 +52,12 @@ impl Api {
                 .hint("name the allowed hosts, or use `none` to allow no host"));
         }
         let hosts = hosts.join("\n").parse().map_err(|error| invalid(format!("{error}")))?;
-        let list = StoredHostList { target, hosts };
+        self.barrier(&context).await?;
+        let external_keys = self.find_external_keys(&target).await?;
+        let list = StoredHostList { target, hosts, external_keys };
         context.caller.add_audit_detail(format!("hosts {}", list.hosts));
         self.node.check_host_lists_are_supported().await?;
-        let warning = self.warn_about_missing_secret(&list.target).await?;
+        let warning = self.warn_about_missing_secret(&list).await?;
         let content = Some(serde_json::to_value(&list).map_err(Fault::internal)?);
         let change = ObjectChange { key: list.target.key(), content, expected: None };
         self.change_object(change, &context).await?;
@@ -117,18 +120,28 @@ impl Api {
         Ok(target)
     }
 
+    /// Returns the entries of the stored ExternalSecrets that provide the list's Secret.
+    async fn find_external_keys(&self, target: &ListTarget) -> Result<ExternalKeys> {
+        let ListSource::Secret(name) = &target.source else { return Ok(ExternalKeys::new()) };
+        let (node, namespace) = (self.node.clone(), target.namespace.clone());
+        let mut all = blocking(move || node.read_external_keys(&namespace)).await?;
+        Ok(all.remove(name).unwrap_or_default())
+    }
+
     /// Returns a warning if the list's Secret is not stored. If its name is misspelt, the intended
     /// Secret stays unprotected.
-    async fn warn_about_missing_secret(&self, target: &ListTarget) -> Result<String> {
+    async fn warn_about_missing_secret(&self, list: &StoredHostList) -> Result<String> {
+        let StoredHostList { target, external_keys, .. } = list;
         let ListSource::Secret(name) = &target.source else { return Ok(String::new()) };
         let (namespace, repository) = (target.namespace.clone(), target.repository.clone());
         let owner = SecretOwner { namespace, repository };
         let (node, key) = (self.node.clone(), owner.key(name));
-        if blocking(move || node.stored_object(&key)).await?.is_some() {
+        if !external_keys.is_empty() || blocking(move || node.stored_object(&key)).await?.is_some()
+        {
             return Ok(String::new());
         }
         Ok(format!(
-            "{} has no Secret {name}; the list applies to any Secret with this name that its runs get",
+            "{} has no Secret {name}; the list applies to any Secret with this name that its runs get, and to the external secrets that only their files define",
             owner.describe()
         ))
     }
@@ -152,7 +165,7 @@ fn select_source(selector: &RemoveHostListRequest) -> Result<ListSource> {
     Err(Fault::new(codes::INVALID_HOST_LIST, problem).field(field))
 }
 
-fn to_api_list(StoredHostList { target, hosts }: StoredHostList) -> HostList {
+fn to_api_list(StoredHostList { target, hosts, .. }: StoredHostList) -> HostList {
     let ListTarget { namespace, repository, source } = target;
     let forks = source == ListSource::Forks;
     let secret = if let ListSource::Secret(name) = source { name } else { String::new() };

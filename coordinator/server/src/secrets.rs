@@ -43,10 +43,7 @@ pub(crate) struct SecretOwner {
 
 impl SecretOwner {
     pub fn key(&self, name: &str) -> ObjectKey {
-        match &*self.repository {
-            "" => ObjectKey::new(SECRET, &self.namespace, name),
-            repository => ObjectKey::new(REPOSITORY_SECRET, &repository_scope(repository), name),
-        }
+        tenon_service::object_keys::secret_key(&self.namespace, &self.repository, name)
     }
 
     pub fn describe(&self) -> String {

@@ -13,6 +13,17 @@ const BRANCHES_KIND: &str = "Branches";
 const NAMESPACE_PREFIX: &str = "repository/";
 /// The kind under which the cluster stores schedules.
 pub const SCHEDULE: &str = "Schedule";
+/// The kind under which the cluster stores the Secrets of repositories. Runs and the Kubernetes API
+/// cannot refer to this kind, so a submitted manifest cannot request such a Secret.
+pub const REPOSITORY_SECRET: &str = "RepositorySecret";
+
+/// Returns the key of a repository's Secret, or of a namespace's Secret if `repository` is empty.
+pub fn secret_key(namespace: &str, repository: &str, name: &str) -> ObjectKey {
+    match repository {
+        "" => ObjectKey::new("Secret", namespace, name),
+        _ => ObjectKey::new(REPOSITORY_SECRET, &format!("{NAMESPACE_PREFIX}{repository}"), name),
+    }
+}
 
 /// Returns the key under which a schedule is stored.
 pub fn schedule_key(namespace: &str, name: &str) -> ObjectKey {

@@ -2,6 +2,7 @@
 //! contributors and Secrets. Removing the repository removes these objects.
 
 use tenon_replica::replica::ObjectKey;
+pub use tenon_service::object_keys::REPOSITORY_SECRET;
 use tenon_service::object_keys::delivery_key;
 
 /// The kind under which the cluster stores the pull requests that wait for an approval.
@@ -12,9 +13,6 @@ pub const PULL_REQUEST_HISTORY: &str = "PullRequestHistory";
 pub const CONTRIBUTOR: &str = "Contributor";
 /// The kind of the objects that mark a repository's backlog of webhook deliveries as full.
 pub const FULL_BACKLOG: &str = "FullBacklog";
-/// The kind under which the cluster stores the Secrets of repositories. Runs and the Kubernetes API
-/// cannot refer to this kind, so a submitted manifest cannot request such a Secret.
-pub const REPOSITORY_SECRET: &str = "RepositorySecret";
 
 /// Returns the internal namespace in which the cluster stores the objects of a repository.
 pub fn repository_scope(repository: &str) -> String {
