@@ -3,20 +3,25 @@
 
 use tenon_engine::Submission;
 use tenon_fault::Result;
+use tenon_replica::command::CLAIM_COPIES;
 use tenon_service::blocking;
+use tenon_tekton::flags::Coschedule;
 use tokio::time::Instant;
 
 use super::Handle;
 use crate::policies;
 
 impl Handle {
-    /// Adds the currently stored verification policies and restrictions to a submission.
+    /// Adds the currently stored verification policies to a submission.
     pub(crate) async fn add_policies(
         &self,
         submission: &mut Submission,
         deadline: Instant,
     ) -> Result<()> {
-        self.enforce_stored_flags(submission).await?;
+        if submission.generation() < Some(CLAIM_COPIES) {
+            // Older coordinators cannot read this flag.
+            submission.flags.coschedule = Coschedule::default();
+        }
         let Submission { resolved, tasks, pipelines, .. } = &*submission;
         let is_fetched = |key: &String| tasks.contains_key(key) || pipelines.contains_key(key);
         if !resolved.keys().any(is_fetched) {

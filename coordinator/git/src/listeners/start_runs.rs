@@ -11,7 +11,6 @@ use tenon_history::CommitDetails;
 use tenon_intake::RunRequest;
 use tenon_replica::command::IdempotencyKey;
 use tenon_service::parser::{Job, NoQuestion, Worker};
-use tenon_service::settings::stored_flags;
 use tenon_service::{StartedRun, StepError, blocking};
 use tenon_tekton::load::Source;
 use tenon_tekton::yaml_out::to_yaml;
@@ -163,11 +162,7 @@ impl GitService {
             text: to_yaml(object).into(),
         };
         let sources = companions.iter().filter(is_allowed).chain([*run]).map(to_source).collect();
-        let request = RunRequest {
-            sources,
-            flags: stored_flags(self.cluster.clone()).await?,
-            ..RunRequest::default()
-        };
+        let request = RunRequest { sources, ..RunRequest::default() };
         let shared = listener.permissions.task_namespaces.clone();
         let mut prepared =
             self.prepare_single_run(request, &origin.namespace, secrets, shared).await?;

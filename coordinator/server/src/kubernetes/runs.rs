@@ -19,9 +19,9 @@ use tenon_service::blocking;
 use tenon_service::json_size::estimate_size;
 use tokio::sync::MutexGuard;
 
+use super::KubernetesCall;
 use super::cache::object::SMALL_METADATA_BYTES;
 use super::errors::{KubernetesError, Result};
-use super::{KubernetesCall, settings};
 use crate::access::now;
 use crate::fault::http_status;
 
@@ -37,7 +37,6 @@ pub async fn create(
     let request = SubmitRequest {
         manifest: new.to_string(),
         namespace: at.namespace.clone(),
-        feature_flags: settings::changed_settings(call).await?,
         ..SubmitRequest::default()
     };
     warnings.extend(find_missing_objects(call, at, &new).await?);

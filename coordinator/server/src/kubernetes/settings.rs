@@ -1,21 +1,13 @@
 //! The ConfigMaps with which Tekton is configured, in the namespace `tekton-pipelines`. Tools read
 //! Tekton's version and feature flags from them. Users can store changed ConfigMaps, which apply to
-//! all runs that are created through the Kubernetes API.
-
-use std::collections::BTreeMap;
+//! all runs.
 
 use serde_json::{Map, Value, json};
 use tenon_engine::RunId;
 use tenon_kubernetes::path::ObjectPath;
-use tenon_service::blocking;
-use tenon_service::settings::{
-    DEFAULTS_CONFIG_MAP, FLAGS_CONFIG_MAP, TEKTON_NAMESPACE, stored_settings,
-};
+use tenon_service::settings::{DEFAULTS_CONFIG_MAP, FLAGS_CONFIG_MAP, TEKTON_NAMESPACE};
 use tenon_tekton::flags::{FeatureFlags, ResultsFrom};
 use tenon_tekton::settings::Defaults;
-
-use super::KubernetesCall;
-use super::errors::Result;
 
 /// The Tekton release with which Tenon is compatible.
 const TEKTON_RELEASE: &str = "v1.15.1";
@@ -56,12 +48,6 @@ pub fn default_config_maps(namespace: &str) -> Vec<Value> {
             json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": data})
         })
         .collect()
-}
-
-/// Returns the Tekton settings that users have overridden, as a map from name to value.
-pub(super) async fn changed_settings(call: &KubernetesCall) -> Result<BTreeMap<String, String>> {
-    let node = call.state.api.node.clone();
-    Ok(blocking(move || stored_settings(&node)).await?)
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use tenon_proto::control::v1::{Detail, SubmitRequest};
 use tenon_query::fields;
 use tenon_replica::command::IdempotencyKey;
 use tenon_service::parser::PreparedDraft;
+use tenon_service::settings::flags_for_run;
 use tenon_service::{Cluster as _, StoredObjectReader};
 use tenon_tekton::load::Source;
 
@@ -53,7 +54,7 @@ pub fn prepare_run(
         let message = format!("the manifest has {bytes} bytes; the limit is {largest} bytes");
         return Err(Fault::new(codes::TOO_LARGE_MANIFEST, message).field("manifest"));
     }
-    let flags = node.parsers().parse_flags(request.feature_flags.clone())?;
+    let flags = flags_for_run(node, request.feature_flags.clone())?;
     let mut sources = Vec::new();
     if !request.manifest.is_empty() {
         sources
