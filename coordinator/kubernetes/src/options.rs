@@ -136,6 +136,8 @@ pub struct WriteOptions {
     pub dry_run: bool,
     /// How the server handles unknown fields.
     pub field_validation: FieldValidation,
+    /// Whether a server-side apply may change the fields of other managers.
+    pub force: bool,
 }
 
 impl WriteOptions {
@@ -153,16 +155,22 @@ impl WriteOptions {
                 return Err(Status::bad_request(message));
             }
         };
-        Ok(WriteOptions { dry_run: parameters.dry_run()?, field_validation })
+        let force = parameters.is_set("force");
+        Ok(WriteOptions { dry_run: parameters.dry_run()?, field_validation, force })
     }
 }
 
 /// Maximum length of the name of a field manager in bytes. Kubernetes has the same limit.
 const MAX_FIELD_MANAGER_BYTES: usize = 128;
 
-/// Returns the name under which a client owns the fields that it applies. May be empty.
-pub fn field_manager(parameters: &[(String, String)]) -> Result<String, Status> {
+/// Returns the name under which a client owns the fields that it writes. As in Kubernetes, the
+/// default is the product in the header `User-Agent`. May be empty.
+pub fn field_manager(parameters: &[(String, String)], user_agent: &str) -> Result<String, Status> {
     let name = Parameters(parameters).text("fieldManager");
+    if name.is_empty() {
+        let product = user_agent.split('/').next().unwrap_or(user_agent);
+        return Ok(product[..product.floor_char_boundary(MAX_FIELD_MANAGER_BYTES)].to_owned());
+    }
     if name.len() > MAX_FIELD_MANAGER_BYTES {
         return Err(Status::bad_request(format!(
             "fieldManager: Too long: may not be more than {MAX_FIELD_MANAGER_BYTES} bytes"
@@ -307,7 +315,7 @@ mod tests {
         let strict = WriteOptions::read(&parameters("dryRun=All&fieldValidation=Strict")).unwrap();
         assert_eq!(
             strict,
-            WriteOptions { dry_run: true, field_validation: FieldValidation::Strict }
+            WriteOptions { dry_run: true, field_validation: FieldValidation::Strict, force: false }
         );
         assert!(WriteOptions::read(&parameters("dryRun=Some")).is_err());
         assert!(WriteOptions::read(&parameters("fieldValidation=strict")).is_err());

@@ -193,6 +193,24 @@ impl Status {
         Status::failure(409, "Conflict", message).with_object(kind, name)
     }
 
+    /// Error 409: a server-side apply would change fields of other managers. `conflicts` contains
+    /// the manager and the path of each field.
+    pub fn apply_conflict(conflicts: &[(&str, String)]) -> Self {
+        let causes = conflicts.iter().take(MAX_CAUSES).map(|(manager, field)| StatusCause {
+            reason: "FieldManagerConflict".into(),
+            message: format!("conflict with {manager:?}"),
+            field: field.clone(),
+        });
+        let causes: Vec<StatusCause> = causes.collect();
+        let lines = causes.iter().map(|cause| format!("{}: {}", cause.message, cause.field));
+        let (count, lines) = (conflicts.len(), lines.collect::<Vec<_>>().join("\n"));
+        let noun = if count == 1 { "conflict" } else { "conflicts" };
+        let message = format!("Apply failed with {count} {noun}: {lines}");
+        let mut status = Status::failure(409, "Conflict", message);
+        status.details.causes = causes;
+        status
+    }
+
     /// Error 410: the requested version is older than the oldest version that the server knows. The
     /// client must list the objects again.
     pub fn expired(requested: impl std::fmt::Display, oldest: impl std::fmt::Display) -> Self {

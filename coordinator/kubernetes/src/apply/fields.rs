@@ -63,6 +63,37 @@ impl FieldSet {
         });
     }
 
+    /// Returns those of these fields that `applied` also contains, and that differ in two versions of
+    /// the value of the field `name`.
+    pub fn find_changed(
+        &self,
+        applied: &FieldSet,
+        name: &str,
+        before: &Value,
+        after: &Value,
+    ) -> FieldSet {
+        let (old_parts, new_parts) = (parts(name, before), parts(name, after));
+        let changed = self.0.iter().filter_map(|(key, children)| {
+            let (applied, old) = (applied.get(key)?, *old_parts.get(key.as_str())?);
+            let new = new_parts.get(key.as_str()).copied().unwrap_or(&Value::Null);
+            let is_single = before.is_array() || (!old.is_object() && parts(key, old).is_empty());
+            let changed = children.find_changed(applied, key, old, new);
+            let differs = if is_single { old != new } else { !changed.is_empty() };
+            differs.then(|| (key.clone(), changed))
+        });
+        FieldSet(changed.collect())
+    }
+
+    /// Returns the path of each field, such as `.spec.steps`.
+    pub fn paths(&self) -> Vec<String> {
+        let mut paths = Vec::new();
+        for (name, children) in &self.0 {
+            paths.extend(children.is_empty().then(|| format!(".{name}")));
+            paths.extend(children.paths().iter().map(|rest| format!(".{name}{rest}")));
+        }
+        paths
+    }
+
     /// Deletes these fields from `value`, which is the value of the field `name`, except those in
     /// `kept`. Also deletes the maps and lists that become empty.
     pub fn delete_from(&self, name: &str, value: &mut Value, kept: Option<&FieldSet>) {

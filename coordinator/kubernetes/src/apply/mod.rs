@@ -1,8 +1,8 @@
 //! Server-side apply: removes the fields that a client has applied before and no longer sends.
 //!
 //! A client names itself as a *field manager*. The fields of each manager are stored with the
-//! object, in `metadata.managedFields`, and are never shown to clients. Unlike in Kubernetes, there
-//! are no conflicts: a manager loses a field when anybody else changes its value.
+//! object, in `metadata.managedFields`, and are never shown to clients. A manager loses a field
+//! when anybody else changes its value. A server-side apply can only do this with the option `force`.
 
 mod fields;
 
@@ -11,7 +11,7 @@ use serde_json::{Map, Value, json};
 
 use crate::convert;
 use crate::kinds::{ObjectOrigin, ResourceKind};
-use crate::secrets;
+use crate::{Status, secrets};
 use fields::FieldSet;
 
 /// The field in the metadata of a stored object that contains its [`FieldOwners`].
@@ -27,6 +27,11 @@ const MAX_NAMED_FIELDS: usize = 10;
 const FILE_MANAGERS: [&str; 2] = ["kubectl", "helm"];
 /// The owner of the content of an object that was stored by a release that recorded no owners.
 const UNKNOWN_MANAGER: &str = "before-first-apply";
+/// The manager of `kubectl apply` without `--server-side`, whose fields kubectl can take over.
+const CLIENT_SIDE_MANAGER: &str = "kubectl-client-side-apply";
+/// Maximum number of owners before further updates are recorded under [`OTHER_MANAGERS`].
+const MAX_NAMED_OWNERS: usize = 16;
+const OTHER_MANAGERS: &str = "ancient-changes";
 /// The metadata fields that a manager can own.
 const OWNED_METADATA: [&str; 4] = ["labels", "annotations", "finalizers", "ownerReferences"];
 
@@ -38,6 +43,10 @@ pub struct FieldOwners(Vec<Owner>);
 struct Owner {
     manager: String,
     fields: FieldSet,
+    /// Whether the manager has set the fields without server-side apply. They then cause conflicts,
+    /// but are not shared with a manager that applies the same values.
+    #[serde(default, rename = "update", skip_serializing_if = "std::ops::Not::not")]
+    is_update: bool,
 }
 
 /// The fields that one request changes, from the stored object to the validated result.
@@ -75,12 +84,22 @@ impl FieldOwners {
     }
 
     fn remove(&mut self, manager: &str) -> FieldSet {
-        let position = self.0.iter().position(|owner| owner.manager == manager);
+        let position = self.0.iter().position(|owner| owner.manager == manager && !owner.is_update);
         position.map(|position| self.0.remove(position).fields).unwrap_or_default()
     }
 
     fn insert(&mut self, manager: &str, fields: FieldSet) {
-        self.0.push(Owner { manager: manager.to_owned(), fields });
+        self.0.push(Owner { manager: manager.to_owned(), fields, is_update: false });
+    }
+
+    fn add_update(&mut self, manager: &str, fields: FieldSet) {
+        let find = |name: &str| self.0.iter().position(|own| own.is_update && own.manager == name);
+        let has_room = self.0.len() < MAX_NAMED_OWNERS || find(manager).is_some();
+        let manager = if has_room { manager } else { OTHER_MANAGERS };
+        match find(manager) {
+            Some(position) => self.0[position].fields.add(&fields),
+            None => self.0.push(Owner { manager: manager.to_owned(), fields, is_update: true }),
+        }
     }
 }
 
@@ -125,7 +144,7 @@ impl<'a> FieldChange<'a> {
             earlier.add(&self.replace_last_applied(&mut object, file));
         }
         let mut kept = fields.clone();
-        for owner in &mut self.owners.0 {
+        for owner in self.owners.0.iter_mut().filter(|owner| !owner.is_update) {
             if owner.manager == UNKNOWN_MANAGER {
                 owner.fields.subtract(&fields);
             }
@@ -142,35 +161,66 @@ impl<'a> FieldChange<'a> {
 
     /// Records the owners in the validated result of the request. Returns a warning if the object
     /// keeps content that the user probably expects the applied file to remove.
-    pub fn finish(mut self, object: &mut Value) -> Option<String> {
+    ///
+    /// Without `force`, fails if a server-side apply changes a field of another manager.
+    pub fn finish(mut self, object: &mut Value, force: bool) -> Result<Option<String>, Status> {
         if self.kind.home == ObjectOrigin::Run {
-            return None;
+            return Ok(None);
         }
         let before = self.stored.unwrap_or(&Value::Null);
         if self.applied.is_none() && ownable(before) == ownable(object) && self.stored.is_some() {
             // A request without an effect must not cause a write.
-            self.recorded?.write(object);
-            return None;
+            if let Some(recorded) = self.recorded {
+                recorded.write(object);
+            }
+            return Ok(None);
         }
+        self.take_applied_fields(object, force)?;
         for owner in &mut self.owners.0 {
             owner.fields.retain_unchanged("", before, object);
         }
         let warning = self.describe_kept_fields(object);
         if let Some(fields) = self.applied {
             self.owners.insert(self.manager, fields);
-        } else if FILE_MANAGERS.contains(&self.manager) {
-            // Helm can install a release with client-side apply, and upgrade it server-side.
+        } else {
             let mut changed = ownable_fields(object);
             let mut unchanged = changed.clone();
             unchanged.retain_unchanged("", before, object);
             changed.subtract(&unchanged);
-            changed.add(&self.owners.remove(self.manager));
-            self.owners.insert(self.manager, changed);
+            if FILE_MANAGERS.contains(&self.manager) {
+                // Helm can install a release with client-side apply, and upgrade it server-side.
+                changed.add(&self.owners.remove(self.manager));
+                self.owners.insert(self.manager, changed);
+            } else {
+                self.owners.add_update(self.manager, changed);
+            }
         }
         self.owners.0.retain(|owner| !owner.fields.is_empty());
         self.owners.0.sort_by(|one, other| one.manager.cmp(&other.manager));
         self.owners.write(object);
-        warning
+        Ok(warning)
+    }
+
+    /// Takes the fields that a server-side apply changes from their other owners.
+    fn take_applied_fields(&mut self, object: &Value, force: bool) -> Result<(), Status> {
+        let (Some(applied), Some(before)) = (&self.applied, self.stored) else { return Ok(()) };
+        let mut after = ownable(object);
+        if self.kind.kind == "Secret" {
+            // All values count as changed, so that a conflict cannot confirm a guessed value.
+            after["data"] = Value::Null;
+        }
+        let mut conflicts = Vec::new();
+        for Owner { manager, fields, is_update } in &mut self.owners.0 {
+            let changed = fields.find_changed(applied, "", before, &after);
+            fields.subtract(if *is_update { applied } else { &changed });
+            let manager: &String = manager;
+            let is_own = [self.manager, UNKNOWN_MANAGER].contains(&manager.as_str())
+                || (self.manager == "kubectl" && manager == CLIENT_SIDE_MANAGER);
+            if !is_own && !force {
+                conflicts.extend(changed.paths().into_iter().map(|path| (manager.as_str(), path)));
+            }
+        }
+        if conflicts.is_empty() { Ok(()) } else { Err(Status::apply_conflict(&conflicts)) }
     }
 
     /// Returns whether a file defines the whole object, instead of adding a few fields to it. Such

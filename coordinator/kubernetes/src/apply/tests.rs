@@ -17,15 +17,33 @@ struct Stored {
 
 impl Stored {
     fn apply(&mut self, manager: &str, file: &Value) -> Value {
-        self.write(manager, file, true)
+        self.write(manager, file, true, false).unwrap()
+    }
+
+    fn force(&mut self, manager: &str, file: &Value) -> Value {
+        self.write(manager, file, true, true).unwrap()
+    }
+
+    /// Returns the error message of an apply that must conflict.
+    fn conflict(&self, manager: &str, file: &Value) -> String {
+        let mut copy = Stored { object: self.object.clone(), warning: None };
+        let status = copy.write(manager, file, true, false).unwrap_err();
+        assert_eq!(status.code, 409);
+        status.message
     }
 
     /// Creates or replaces the object without server-side apply.
     fn put(&mut self, manager: &str, file: &Value) -> Value {
-        self.write(manager, file, false)
+        self.write(manager, file, false, false).unwrap()
     }
 
-    fn write(&mut self, manager: &str, file: &Value, is_apply: bool) -> Value {
+    fn write(
+        &mut self,
+        manager: &str,
+        file: &Value,
+        is_apply: bool,
+        force: bool,
+    ) -> Result<Value, Status> {
         let text = |field: &str| file[field].as_str().unwrap();
         let kind = kinds::find_object(text("apiVersion"), text("kind")).unwrap();
         let at = ObjectPath { kind, namespace: "ci".into(), name: "x".into(), subresource: None };
@@ -42,10 +60,10 @@ impl Stored {
         };
         let mut object = written.unwrap().object;
         let shown = object.clone();
-        self.warning = change.finish(&mut object);
+        self.warning = change.finish(&mut object, force)?;
         object["metadata"]["resourceVersion"] = "1".into();
         self.object = Some(object);
-        shown
+        Ok(shown)
     }
 
     /// Removes the owners, like a release that did not record them.
@@ -93,7 +111,7 @@ fn fields_that_a_manager_no_longer_sends_are_removed() {
 fn a_field_stays_until_its_last_owner_removes_it() {
     let mut stored = Stored::default();
     stored.apply("kubectl", &config_map(json!({"a": "1", "shared": "1", "taken": "1"})));
-    stored.apply("other", &config_map(json!({"b": "2", "shared": "1", "taken": "2"})));
+    stored.force("other", &config_map(json!({"b": "2", "shared": "1", "taken": "2"})));
     let object = stored.apply("kubectl", &config_map(Value::Null));
     assert_eq!(object["data"], json!({"b": "2", "shared": "1", "taken": "2"}));
     assert_eq!(stored.apply("other", &config_map(json!({"b": "2"})))["data"], json!({"b": "2"}));
@@ -209,4 +227,46 @@ fn a_file_without_the_status_starts_a_pending_run_and_keeps_a_cancellation() {
         let mut stored = Stored { object: Some(object), warning: None };
         assert_eq!(stored.apply("kubectl", &run)["spec"]["status"], expected);
     }
+}
+
+#[test]
+fn changing_the_field_of_another_manager_needs_force() {
+    let mut stored = Stored::default();
+    stored.apply("security", &config_map(json!({"scan": "on"})));
+    let file = config_map(json!({"scan": "off", "own": "1"}));
+    let message = stored.conflict("team", &file);
+    assert_eq!(message, "Apply failed with 1 conflict: conflict with \"security\": .data.scan");
+
+    assert_eq!(stored.force("team", &file)["data"]["scan"], "off");
+    stored.apply("team", &config_map(json!({"scan": "sometimes"})));
+}
+
+#[test]
+fn an_edit_conflicts_until_the_file_has_the_same_value() {
+    let mut stored = Stored::default();
+    stored.apply("kubectl", &config_map(json!({"a": "1"})));
+    stored.put("kubectl-edit", &config_map(json!({"a": "edited"})));
+    assert!(stored.conflict("kubectl", &config_map(json!({"a": "1"}))).contains("kubectl-edit"));
+
+    stored.apply("kubectl", &config_map(json!({"a": "edited"})));
+    stored.apply("kubectl", &config_map(json!({"a": "2"})));
+}
+
+#[test]
+fn only_kubectl_takes_over_the_fields_of_client_side_apply() {
+    let mut stored = Stored::default();
+    stored.put(CLIENT_SIDE_MANAGER, &config_map(json!({"a": "1"})));
+    stored.conflict("other", &config_map(json!({"a": "2"})));
+    stored.apply("kubectl", &config_map(json!({"a": "2"})));
+}
+
+#[test]
+fn a_conflict_does_not_confirm_the_value_of_a_secret() {
+    let secret = |value: &str| core("Secret", json!({"stringData": {"token": value}}));
+    let mut stored = Stored::default();
+    stored.apply("owner", &secret("right"));
+    assert_eq!(stored.conflict("other", &secret("right")), stored.conflict("other", &secret("no")));
+
+    stored.force("other", &secret("right"));
+    stored.apply("other", &secret("right"));
 }
