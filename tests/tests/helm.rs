@@ -24,10 +24,10 @@ kind: Secret
 metadata: {name: login}
 stringData: {release: pa55w0rd}
 ---
-apiVersion: batch/v1
-kind: CronJob
-metadata: {name: nightly}
-spec: {schedule: '0 3 * * *'}
+apiVersion: v1
+kind: Service
+metadata: {name: el-builds}
+spec: {ports: [{port: 8080}]}
 ";
 
 /// A secured coordinator with a chart, and with a kubeconfig for each of several roles.
@@ -85,7 +85,7 @@ fn helm_manages_a_chart_from_installation_to_removal() {
     let cluster = Cluster::start();
     let skips_tests = || cluster.get("viewer", "task test -o yaml").contains("SKIP_TESTS");
     let installed = cluster.helm("operator", "install ci ./chart --set skip=true");
-    assert!(installed.stderr.contains("tenon schedules add"), "{installed:?}");
+    assert!(installed.stderr.contains("/v1/listeners/"), "{installed:?}");
     assert!(skips_tests());
     assert_eq!(cluster.helm("submitter", "list --short").stdout, "ci\n");
 

@@ -133,9 +133,10 @@ fn only_operators_of_all_namespaces_change_quotas() {
     let admin_config = cluster.ask(&["cluster", "kubeconfig"]).expect(0).stdout;
     let team_config = as_team(&["cluster", "kubeconfig"]).expect(0).stdout;
 
-    let created = kubectl(&admin_config, "create quota compute --hard=pods=2,cpu=4,services=1");
+    let refused = kubectl(&admin_config, "create quota compute --hard=pods=2,limits.cpu=1");
+    assert!(refused.contains("does not enforce the limit limits.cpu"), "{refused}");
+    let created = kubectl(&admin_config, "create quota compute --hard=pods=2,cpu=4");
     assert!(created.contains("resourcequota/compute created"), "{created}");
-    assert!(created.contains("the limit services has no effect"), "{created}");
     cluster.ask(&["quotas", "set", "web", "--cpu", "8"]).expect(0);
     let patch = r#"patch quota compute -p {"spec":{"hard":{"pods":"3"}}}"#;
     assert!(kubectl(&admin_config, patch).contains("patched"));

@@ -1,38 +1,16 @@
 //! Tells users what to use instead of the kinds of objects that have no effect in Tenon.
 
-use serde_json::Value;
-
-use crate::derived::text;
 use crate::kinds::ResourceKind;
 
-/// Returns Tenon's equivalent of an object that is stored without an effect.
-pub(crate) fn for_ignored_object(kind: &ResourceKind, object: &Value) -> String {
-    // The values become arguments of a command that the user may paste into a shell.
-    let argument = |pointer: &str, placeholder: &'static str| {
-        let is_plain = |c: char| c.is_ascii_alphanumeric() || " */,:@?._-".contains(c);
-        let value = text(object, pointer);
-        let is_usable = (1..=256).contains(&value.len()) && value.chars().all(is_plain);
-        if is_usable { value } else { placeholder }.to_owned()
-    };
-    match (kind.group, kind.kind) {
-        ("rbac.authorization.k8s.io", _) => "the role of an API token determines its permissions",
-        (_, "CronJob") => {
-            let (name, cron) = (argument("/metadata/name", "NAME"), argument("/spec/schedule", "CRON"));
-            return format!(
-                "to post to an EventListener on a schedule, use `tenon schedules add '{cron}' --name {name} --listener LISTENER --body JSON`"
-            );
-        }
-        (_, "Repository") => {
-            let url = argument("/spec/url", "URL");
-            return format!("to run the pipelines of this repository, use `tenon repos add '{url}'`");
-        }
-        (_, "Service" | "Ingress" | "Route") => {
+/// Returns Tenon's equivalent of a kind that is stored without an effect.
+pub(crate) fn for_ignored_kind(kind: &ResourceKind) -> &'static str {
+    match kind.kind {
+        "Service" | "Ingress" | "Route" => {
             "an EventListener does not need one, because the coordinator serves it at /v1/listeners/NAMESPACE/NAME"
         }
-        (_, "NetworkPolicy") => "configure the network on the machines of the agents",
-        _ => "the requests and limits of the steps apply as they are",
+        "LimitRange" => "the requests and limits of the steps apply as they are",
+        _ => "the role of an API token determines its permissions",
     }
-    .to_owned()
 }
 
 /// Returns what to use instead of a kind that clients can list, but not create.

@@ -42,8 +42,8 @@ pub struct ResourceKind {
     pub columns: &'static [TableColumn],
     /// Where objects of this kind come from: the engine, clients, or on-demand computation.
     pub home: ObjectOrigin,
-    /// Whether Tenon stores objects of this kind but otherwise ignores them. They are accepted so
-    /// that clients can apply whole directories of Tekton manifests, which often contain them.
+    /// Whether objects of this kind have no effect. Directories of Tekton manifests often contain
+    /// them, so they are stored, unless [`tenon_tekton::k8s::unenforced`] refuses them.
     pub is_ignored: bool,
 }
 

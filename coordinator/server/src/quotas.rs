@@ -165,7 +165,7 @@ fn update_object(content: &mut Value, request: &SetQuotaRequest) -> Result<()> {
         }
     }
     content["metadata"]["annotations"] = annotations.into();
-    object::activate(content).map(drop).map_err(|invalid| {
+    object::activate(content).map_err(|invalid| {
         let object::InvalidQuota { field, value, expected } = invalid;
         let name = field.split(['[', ']']).nth(1).unwrap_or(&field);
         Fault::new(codes::INVALID_QUOTA, format!("invalid value {value} for {name}: it {expected}"))

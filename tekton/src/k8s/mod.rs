@@ -9,6 +9,7 @@ mod container;
 mod core;
 mod meta;
 mod spelling;
+pub mod unenforced;
 mod volume;
 
 pub use container::*;

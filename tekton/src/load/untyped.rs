@@ -18,9 +18,10 @@ pub struct UntypedDocument {
     pub object: serde_json::Value,
 }
 
-/// Returns the objects of an API group, and the YAML errors in the documents of this group.
+/// Returns the objects of an API group, and the YAML errors in the documents of this group. The
+/// core group has the empty name.
 pub fn load_untyped(sources: &[Source], group: &str) -> (Vec<UntypedDocument>, Vec<Diagnostic>) {
-    let is_of_group = |version: &str| version.split_once('/').is_some_and(|(own, _)| own == group);
+    let is_of_group = |version: &str| version.split_once('/').map_or("", |(own, _)| own) == group;
     let mut documents = Vec::new();
     let mut problems = Problems::default();
     let mut budget = YamlBudget::for_files();

@@ -81,7 +81,7 @@ pub fn steps(installation: &Installation, files: &[String]) -> Vec<Finding> {
     let mixed = list_names(unneeded.intersection(&needed).copied());
     if !mixed.is_empty() {
         details.push(format!(
-            "Some files also contain kinds that are not needed. If kubectl refuses those, it exits \
+            "Some files also contain kinds that Tenon does not use. If kubectl refuses those, it exits \
              with 1, but applies the others: {mixed}"
         ));
     }

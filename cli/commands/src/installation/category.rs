@@ -1,6 +1,9 @@
 //! Decides what each object is for, and whether the objects form an installation.
 
+use tenon_tekton::k8s::unenforced;
+
 use super::objects::{Object, items, text};
+use super::restrictions::explain_refusal;
 
 pub const PIPELINES_GROUP: &str = "tekton.dev";
 pub const TRIGGERS_GROUP: &str = "triggers.tekton.dev";
@@ -25,6 +28,7 @@ pub enum Category {
     Chains,
     CustomInterceptor,
     CronJob,
+    NetworkPolicy,
     /// A Repository of Pipelines-as-Code.
     Repository,
     Kustomization,
@@ -77,6 +81,7 @@ pub fn categorise(object: &Object) -> Category {
             Category::Settings
         }
         _ if belongs_to_tekton(object) => Category::TektonComponent,
+        (_, kind) if kind.ends_with("NetworkPolicy") => Category::NetworkPolicy,
         ("rbac.authorization.k8s.io" | "security.openshift.io", _) => Category::AccessControl,
         // A claim without a name is a template for `tkn`, which kubectl cannot apply.
         ("", kind) if CORE_KINDS.contains(&kind) && !name.is_empty() => Category::Supported,
@@ -135,8 +140,9 @@ pub fn is_installation(objects: &[Object]) -> bool {
     let surrounds_pipelines = |object: &Object| match object.category {
         Category::Supported | Category::Template => {
             let is_exported = object.is_in_list && text(&object.json["metadata"]["uid"]).is_some();
-            object.group == TRIGGERS_GROUP || is_exported
+            object.group == TRIGGERS_GROUP || is_exported || explain_refusal(object).is_some()
         }
+        Category::NetworkPolicy => unenforced::limits_egress_of_tasks(&object.json),
         Category::ExternalSecret
         | Category::Kustomization
         | Category::Settings

@@ -23,6 +23,7 @@ mod plans;
 mod render;
 mod report;
 mod repositories;
+mod restrictions;
 mod samples;
 mod secrets;
 mod shell;
@@ -60,7 +61,9 @@ pub fn analyse(
         missing_objects::cluster_task_steps(installation),
         addresses::steps(installation),
         inventory::replacement_steps(installation),
+        restrictions::edit_steps(installation),
         apply::steps(installation, &files_to_apply),
+        restrictions::network_steps(installation),
         secrets::steps(installation),
         missing_objects::steps(installation, checked, plans),
         agents::steps(installation, plans),

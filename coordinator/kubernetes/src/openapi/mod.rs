@@ -42,7 +42,7 @@ static SCHEMAS: LazyLock<Map<String, Value>> = LazyLock::new(|| {
 /// Creates the schema for a kind that the YAML loader has no type for.
 fn schema_with_metadata(kind: &ResourceKind) -> Value {
     let description = match kind.is_ignored {
-        true => "Tenon stores objects of this kind, but they have no effect.",
+        true => "Objects of this kind have no effect in Tenon.",
         false => "",
     };
     json!({

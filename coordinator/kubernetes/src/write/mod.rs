@@ -9,6 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};
 use tenon_tekton::flags::FeatureFlags;
+use tenon_tekton::k8s::unenforced;
 use tenon_tekton::names::generated_name;
 
 use crate::derived::{format_uuid, list, text};
@@ -244,8 +245,11 @@ fn admit_and_check(
         encode_string_data(&mut written.object);
     }
     metadata::check(kind, &written.object)?;
+    if let Some(reason) = unenforced::explain(kind.kind, &written.object) {
+        return Err(Status::refused(kind, text(&written.object, "/metadata/name"), &reason));
+    }
     if kind.is_ignored {
-        let advice = advice::for_ignored_object(kind, &written.object);
+        let advice = advice::for_ignored_kind(kind);
         written.warnings.push(format!("{} has no effect in Tenon: {advice}", kind.kind));
     }
     Ok(written)

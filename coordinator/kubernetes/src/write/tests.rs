@@ -240,17 +240,29 @@ fn objects_without_an_effect_cause_a_warning() {
 
 #[test]
 fn the_warning_for_an_ignored_object_names_its_equivalent() {
+    for (group, plural) in
+        [("", "services"), ("networking.k8s.io", "ingresses"), ("route.openshift.io", "routes")]
+    {
+        let body = json!({"metadata": {"name": "o"}});
+        let warnings = created(&at(group, "v1", plural, ""), body).unwrap().warnings;
+        assert!(warnings[0].contains("/v1/listeners/NAMESPACE/NAME"), "{warnings:?}");
+    }
+}
+
+#[test]
+fn an_object_that_would_not_restrict_or_run_anything_is_refused_with_the_remedy() {
     let spec = json!({"schedule": "0 3 * * *", "url": "https://git.test/a'; rm x"});
-    for (group, version, plural, advice) in [
-        ("batch", "v1", "cronjobs", "`tenon schedules add '0 3 * * *' --name o --listener"),
+    let metadata =
+        json!({"name": "o", "labels": {"pod-security.kubernetes.io/enforce": "baseline"}});
+    for (group, version, plural, remedy) in [
+        ("batch", "v1", "cronjobs", "`tenon schedules add '0 3 * * *' --name o`"),
         ("pipelinesascode.tekton.dev", "v1alpha1", "repositories", "`tenon repos add 'URL'`"),
-        ("", "v1", "services", "/v1/listeners/NAMESPACE/NAME"),
-        ("networking.k8s.io", "v1", "ingresses", "/v1/listeners/NAMESPACE/NAME"),
-        ("route.openshift.io", "v1", "routes", "/v1/listeners/NAMESPACE/NAME"),
+        ("networking.k8s.io", "v1", "networkpolicies", "`tenon hosts set --namespace"),
+        ("", "v1", "namespaces", "default-pod-template"),
     ] {
-        let body = json!({"metadata": {"name": "o"}, "spec": spec});
-        let warnings = created(&at(group, version, plural, ""), body).unwrap().warnings;
-        assert!(warnings[0].contains(advice), "{warnings:?}");
+        let body = json!({"metadata": metadata, "spec": spec});
+        let status = created(&at(group, version, plural, ""), body).unwrap_err();
+        assert!(status.code == 403 && status.message.contains(remedy), "{status:?}");
     }
 }
 

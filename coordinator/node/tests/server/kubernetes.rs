@@ -421,20 +421,28 @@ async fn a_patch_cannot_reveal_the_value_of_a_secret() {
 }
 
 #[tokio::test]
-async fn the_repositories_of_pipelines_as_code_are_separate_from_those_of_tenon() {
+async fn a_repository_of_pipelines_as_code_is_refused_but_a_stored_one_can_be_deleted() {
+    use tenon_replica::replica::ObjectKey;
+
     let server = Server::start(Limits::default()).await;
     let group = "/apis/pipelinesascode.tekton.dev/v1alpha1";
-    let object = json!({"metadata": {"name": "foreign"}}).to_string();
-    let created = server.post(&format!("{group}/namespaces/ci/repositories"), &object).await;
-    assert_eq!((created.status, &created.json()["kind"]), (201, &"Repository".into()));
-    let (key, content) = (tenon_service::object_keys::repository_key("own"), Some(json!({})));
-    let change = tenon_service::ObjectChange { key, content, expected: None };
-    server.handle().change_object(change, deadline()).await.unwrap();
+    let path = format!("{group}/namespaces/ci/repositories");
+    let object = json!({"apiVersion": "pipelinesascode.tekton.dev/v1alpha1", "kind": "Repository",
+        "metadata": {"name": "foreign", "namespace": "ci"}});
+    let (code, _, message) = status(&server.post(&path, &object.to_string()).await);
+    assert!(code == 403 && message.contains("tenon repos add"), "{message}");
 
+    // Tenon's own repositories have the same kind, but must stay hidden.
+    for (key, content) in [
+        (ObjectKey::new("PipelinesAsCodeRepository", "ci", "foreign"), object),
+        (tenon_service::object_keys::repository_key("own"), json!({})),
+    ] {
+        let change = tenon_service::ObjectChange { key, content: Some(content), expected: None };
+        server.handle().change_object(change, deadline()).await.unwrap();
+    }
     let list = server.get(&format!("{group}/repositories")).await.json();
-    assert_eq!(list["items"], json!([created.json()]));
-    let key = tenon_replica::replica::ObjectKey::new("Repository", "ci", "foreign");
-    assert_eq!(server.handle().stored_object(&key).unwrap(), None);
+    assert_eq!(list["items"].as_array().map(Vec::len), Some(1), "{list}");
+    assert_eq!(server.ask("DELETE", &format!("{path}/foreign"), "", "").await.status, 200);
     server.stop().await;
 }
 

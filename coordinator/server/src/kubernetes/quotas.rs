@@ -15,23 +15,16 @@ use super::cache::object::key_of;
 
 /// Validates a ResourceQuota, and records in its status which limits are enforced. Objects of other
 /// kinds are not changed.
-pub fn activate(
-    at: &ObjectPath,
-    new: &mut Value,
-    warnings: &mut Vec<String>,
-) -> Result<(), Status> {
-    if at.kind.kind == object::KIND {
-        warnings.extend(object::activate(new).map_err(
-            |InvalidQuota { field, value, expected }| {
-                Status::invalid(
-                    at.kind,
-                    &at.name,
-                    vec![StatusCause::invalid(&field, &value, expected)],
-                )
-            },
-        )?);
+pub fn activate(at: &ObjectPath, new: &mut Value) -> Result<(), Status> {
+    if at.kind.kind != object::KIND {
+        return Ok(());
     }
-    Ok(())
+    if let Some(reason) = object::explain_unenforced(new) {
+        return Err(Status::refused(at.kind, &at.name, &reason));
+    }
+    object::activate(new).map_err(|InvalidQuota { field, value, expected }| {
+        Status::invalid(at.kind, &at.name, vec![StatusCause::invalid(&field, &value, expected)])
+    })
 }
 
 /// Returns a ResourceQuota with its current usage in `status.used`. Objects of other kinds are

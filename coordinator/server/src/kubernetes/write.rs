@@ -58,7 +58,7 @@ pub async fn handle_write(
         "patch" => Some(PatchFormat::read(call.header(header::CONTENT_TYPE), at.kind)?),
         _ => None,
     };
-    let field_manager = field_manager(&call.parameters)?;
+    let field_manager = field_manager(&call.parameters, call.header(header::USER_AGENT))?;
     let request = WriteRequest { at, body, patch, options, field_manager };
     if verb == "create" {
         return create(call, &request, format).await;
@@ -93,7 +93,7 @@ async fn create(
         let mut new = decode(json).await?;
         at.name =
             new.pointer("/metadata/name").and_then(Value::as_str).unwrap_or_default().to_owned();
-        quotas::activate(&at, &mut new, &mut warnings)?;
+        quotas::activate(&at, &mut new)?;
         let made = create_object(call, &at, new, options, &mut warnings).await;
         let is_taken = matches!(&made, Err(KubernetesError::Fault(fault))
             if [codes::CONFLICT_RUN_EXISTS, codes::CONFLICT_OBJECT_EXISTS].contains(&fault.code()));
@@ -278,11 +278,11 @@ async fn change(
         owners.write(&mut before);
     }
     let before = Arc::new(before);
-    let AdmittedObject { json, size, mut warnings, changes_run_spec, .. } =
+    let AdmittedObject { json, size, warnings, changes_run_spec, .. } =
         admit(call, request, Some(Arc::clone(&before))).await?;
     call.reserve_for_stored_data(COPIES_PER_CHANGE * size)?;
     let mut new = decode(json).await?;
-    quotas::activate(at, &mut new, &mut warnings)?;
+    quotas::activate(at, &mut new)?;
     let answer = |value: &Value| {
         Ok(add_warnings(object_response(StatusCode::OK, at.kind, value, format), &warnings))
     };

@@ -33,21 +33,16 @@ pub struct InvalidQuota {
     pub expected: &'static str,
 }
 
-/// Validates a ResourceQuota, and sets `status.hard` to the limits that Tenon will enforce. Returns
-/// a warning for each part of the object that has no effect.
-pub fn activate(object: &mut Value) -> Result<Vec<String>, InvalidQuota> {
+/// Validates a ResourceQuota, and sets `status.hard` to the limits that Tenon will enforce.
+pub fn activate(object: &mut Value) -> Result<(), InvalidQuota> {
     let requested = &object["spec"]["hard"];
     if !requested.is_object() && !requested.is_null() {
         let (field, expected) = ("spec.hard".to_owned(), "must map resource names to quantities");
         return Err(InvalidQuota { field, value: requested.clone(), expected });
     }
-    let (mut hard, mut warnings) = (Map::new(), Vec::new());
+    let mut hard = Map::new();
     for (key, value) in requested.as_object().into_iter().flatten() {
-        let Some(resource) = QuotaResource::from_key(key) else {
-            let supported = supported_keys();
-            warnings.push(format!("the limit {key} has no effect; Tenon enforces {supported}"));
-            continue;
-        };
+        let Some(resource) = QuotaResource::from_key(key) else { continue };
         let amount = parse_field(resource, value, format!("spec.hard[{key}]"))?;
         hard.insert(key.clone(), resource.to_quantity(amount).into());
     }
@@ -56,12 +51,21 @@ pub fn activate(object: &mut Value) -> Result<Vec<String>, InvalidQuota> {
             parse_field(resource, value, format!("metadata.annotations[{name}]"))?;
         }
     }
-    if has_scopes(&object["spec"]) {
-        warnings.push("this quota has no effect, because Tenon does not support scopes".to_owned());
-        hard.clear();
-    }
     object["status"] = json!({"hard": hard});
-    Ok(warnings)
+    Ok(())
+}
+
+/// Returns which part of a ResourceQuota Tenon would not enforce, and what to do about it.
+pub fn explain_unenforced(object: &Value) -> Option<String> {
+    let spec = &object["spec"];
+    if has_scopes(spec) {
+        let reason = "Tenon does not support the scopes of a quota; remove them, so that the quota \
+                      applies to all tasks of the namespace";
+        return Some(reason.to_owned());
+    }
+    let key =
+        spec["hard"].as_object()?.keys().find(|key| QuotaResource::from_key(key).is_none())?;
+    Some(format!("Tenon does not enforce the limit {key}; remove all but {}", supported_keys()))
 }
 
 /// Returns the keys of all resources that a quota can limit, separated by commas.
@@ -131,18 +135,21 @@ mod tests {
         let hard = json!({"pods": 3, "cpu": "1.5", "requests.cpu": "2", "services": "1"});
         let mut object = json!({"spec": {"hard": hard}});
         assert_eq!(read_limits(&object), QuotaLimits::default());
-        let warnings = activate(&mut object).unwrap();
-        assert!(warnings[0].starts_with("the limit services has no effect"), "{warnings:?}");
+        activate(&mut object).unwrap();
         let expected = [(QuotaResource::Tasks, 3), (QuotaResource::Cpu, 1500)];
         assert_eq!(read_limits(&object).hard, expected.into());
 
         set_used(&mut object, &[(QuotaResource::Tasks, 1), (QuotaResource::Cpu, 250)].into());
         let used = json!({"pods": "1", "cpu": "250m", "requests.cpu": "250m"});
         assert_eq!(object["status"]["used"], used);
+    }
 
-        object["spec"]["scopes"] = json!(["BestEffort"]);
-        activate(&mut object).unwrap();
-        assert_eq!(read_limits(&object), QuotaLimits::default());
+    #[test]
+    fn scopes_and_unknown_limits_are_not_enforced() {
+        let explain = |spec: Value| explain_unenforced(&json!({"spec": spec}));
+        assert_eq!(explain(json!({"hard": {"pods": 1, "cpu": 2}, "scopes": []})), None);
+        assert!(explain(json!({"scopes": ["BestEffort"]})).unwrap().contains("scopes"));
+        assert!(explain(json!({"hard": {"limits.cpu": 2}})).unwrap().contains("limits.cpu"));
     }
 
     #[test]

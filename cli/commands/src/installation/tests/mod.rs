@@ -595,3 +595,20 @@ fn a_later_task_with_several_claims_is_named_unless_coschedule_allows_them() {
     let report = json_for(&[TASK, &template, flags]);
     assert_eq!(names(&report["works"]), ["build", "ci"]);
 }
+
+#[test]
+fn restrictions_that_tenon_refuses_need_a_step() {
+    let spec = json!({"podSelector": {}, "policyTypes": ["Egress"]});
+    let policy = object("networking.k8s.io/v1", "NetworkPolicy", "no-egress", &spec);
+    let report = json_for(&[TASK, &policy]);
+    assert_eq!(report["notNeeded"], json!([]));
+    let commands = &finding(&report, "network-policies")["commands"];
+    assert_eq!(*commands, json!(["tenon hosts set --namespace ci HOST..."]));
+
+    let quota = object("v1", "ResourceQuota", "scoped", &json!({"scopes": ["BestEffort"]}));
+    let namespace = "{apiVersion: v1, kind: Namespace,
+      metadata: {name: ci, labels: {pod-security.kubernetes.io/enforce: restricted}}}";
+    let report = json_for(&[TASK, &quota, namespace]);
+    assert_eq!(names(&finding(&report, "unenforced-restrictions")["objects"]), ["scoped", "ci"]);
+    assert_eq!(names(&report["works"]), ["build"]);
+}
