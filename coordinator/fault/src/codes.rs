@@ -86,6 +86,7 @@ pub const DENIED_FORGED: &str = "denied/forged"; // In the audit log: an agent r
 pub const DENIED_HOST: &str = "denied/host"; // The request names a host that is not this coordinator.
 pub const DENIED_INSECURE: &str = "denied/insecure"; // A coordinator without authentication would be reachable from other machines.
 pub const DENIED_KUBERNETES: &str = "denied/kubernetes"; // A request to the Kubernetes API failed with the status 403.
+pub const DENIED_LOCAL_USER: &str = "denied/local-user"; // A cluster without tokens only serves root and the user of its coordinator.
 pub const DENIED_NAMESPACE: &str = "denied/namespace"; // The caller has no access to the namespace, or to the whole cluster.
 pub const DENIED_NETWORK: &str = "denied/network"; // The pool does not accept agents from this address.
 pub const DENIED_NOT_ITSELF: &str = "denied/not-itself"; // A node can only add itself to the cluster.

@@ -184,7 +184,7 @@ impl Job for AdmitObject {
             None => write::create(at, wanted, options, &flags, &new_object_values(self.now))?,
         };
         check_settings(at, &object)?;
-        warnings.extend(change.finish(&mut object));
+        warnings.extend(change.finish(&mut object, options.force)?);
         let mut changes_run_spec = false;
         if let Some(run) = stored.filter(|_| at.kind.home == ObjectOrigin::Run) {
             changes_run_spec = write::changes_run_spec(&run, &object, &flags);

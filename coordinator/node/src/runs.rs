@@ -188,6 +188,7 @@ impl Handle {
                 &again.workspaces,
             )?;
         }
+        self.renew_settings(&mut prepared.submission).await?;
         self.repositories().renew_credentials(self.as_cluster(), &mut prepared, &origin).await?;
         let has_new_values = prepared.materials.values_to_mask() != earlier_values;
         let (handle, has_repository) = (self.clone(), origin.has_repository());

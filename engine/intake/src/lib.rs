@@ -33,6 +33,7 @@ mod params;
 mod probes;
 mod request_origin;
 mod resolved;
+mod restrictions;
 mod secret_access;
 mod single_task;
 mod stored;
@@ -233,6 +234,7 @@ fn prepare_documents(
     }
     warnings.extend(missing_objects::check(&input.bundle));
     let prepared = complete::create_submissions(request, &input.bundle, runs.clone(), chance)?;
+    restrictions::check(request, &prepared)?;
     let is_delegated = |run: &PreparedRun| {
         request.for_cluster.unwrap_or_else(|| run.submission.run.is_for_cluster())
     };

@@ -291,8 +291,10 @@ impl GitService {
         secrets: RunSecrets,
         task_namespaces: BTreeSet<String>,
     ) -> Result<PreparedRun, Fault> {
-        let request =
-            RunRequest { namespace: namespace.to_owned(), front: RequestOrigin::Api, ..request };
+        let mut flags = tenon_service::settings::stored_flags(self.cluster.clone()).await?;
+        flags.enable_param_enum |= request.flags.enable_param_enum;
+        let front = RequestOrigin::Api;
+        let request = RunRequest { namespace: namespace.to_owned(), front, flags, ..request };
         let mut draft = RequestDraft::new(request, now());
         draft.secret_access = secrets.of_namespace;
         for (name, secret) in secrets.of_repository {
@@ -367,7 +369,8 @@ pub fn explain_rejection(name: &str, fault: &Fault) -> Vec<TriggerResult> {
         let Detail { file, line, message, .. } = detail;
         let hint = match &*detail.code {
             VALIDATE_FEATURE_FLAG => {
-                "the runs of a repository cannot set flags, so remove the field"
+                "the runs of a repository cannot set flags; remove the field, or ask an operator to \
+                 set the flag in the ConfigMap feature-flags"
             }
             _ => &detail.hint,
         };
