@@ -163,17 +163,25 @@ fn all_that_is_missing_is_named_at_once() {
 }
 
 #[test]
-fn a_task_of_the_files_stands_in() {
+fn a_task_of_the_files_does_not_replace_a_remote_one() {
     let tenon = tenon();
     let of = json!({"name": "hello", "namespace": "openshift-pipelines"});
     let yaml = format!("{}---\n{TASK}", task_run("cluster", &of));
-    let said = tenon.run(&yaml, &["-o", "json"]).expect(0);
-    assert_eq!(said.log(), ["hello world"]);
-    assert!(
-        said.stderr.contains("using Task \"hello\" from the files instead of cluster name=hello"),
-        "{}",
-        said.stderr
-    );
+    assert!(tenon.run(&yaml, &["-o", "json"]).expect(4).log().is_empty());
+
+    let run = json!({
+        "apiVersion": "tekton.dev/v1",
+        "kind": "PipelineRun",
+        "metadata": {
+            "name": "ci",
+            "annotations": {"pipelinesascode.tekton.dev/task": "[v22/hello.yaml]"},
+        },
+        "spec": {"pipelineSpec": {"tasks": [{"name": "greet", "taskRef": {"name": "hello"}}]}},
+    });
+    for args in [&[][..], &["--task", "greet"]] {
+        let error = tenon.run(&format!("{run}\n---\n{TASK}"), args).expect(4).stderr;
+        assert!(error.contains("cannot fetch Task v22/hello.yaml"), "{error}");
+    }
 }
 
 #[test]

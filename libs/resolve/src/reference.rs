@@ -67,17 +67,6 @@ impl Reference {
     pub fn get(&self, name: &str) -> Option<&str> {
         self.params.get(name).map(String::as_str).filter(|text| !text.is_empty())
     }
-
-    /// The name of the referenced object: the param `name`, or the file name without its extension.
-    pub fn object_name(&self) -> Option<&str> {
-        if let Some(name) = self.get("name") {
-            return Some(name);
-        }
-        let file = self.get("pathInRepo").or_else(|| self.get("url"))?;
-        let file = file.split(['?', '#']).next()?.rsplit('/').next()?;
-        let name = file.strip_suffix(".yaml").or_else(|| file.strip_suffix(".yml"))?;
-        (!name.is_empty()).then_some(name)
-    }
 }
 
 /// A short description of the reference for users, without credentials.
@@ -134,21 +123,5 @@ mod tests {
         }
         let shown = reference(&[("url", "https://u:p@h/r"), ("revision", "v1")]).to_string();
         assert_eq!(shown, "git url=https://h/r,revision=v1");
-    }
-
-    #[test]
-    fn the_object_name_comes_from_a_param_or_the_file() {
-        for (params, name) in [
-            (&[("name", "a"), ("url", "x/b.yaml")][..], Some("a")),
-            (
-                &[("pathInRepo", "task/git-clone/0.9/git-clone.yaml"), ("url", "u")],
-                Some("git-clone"),
-            ),
-            (&[("url", "https://h/lint.yml?raw=true")], Some("lint")),
-            (&[("url", "https://h/")], None),
-            (&[], None),
-        ] {
-            assert_eq!(reference(params).object_name(), name);
-        }
     }
 }

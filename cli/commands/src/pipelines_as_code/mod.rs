@@ -175,20 +175,23 @@ impl Preparation<'_> {
             AnnotationResolver { flags, library: &here, fill: &|source| filler.fill(source) };
         let is_task = args.task.as_ref().is_some_and(|name| bundle.find("Task", name).is_some());
         if args.pipeline.is_none() && args.task.is_none() {
-            let mut found = finder.find(&bundle)?;
-            std::mem::take(&mut found.notes).into_iter().for_each(|note| notes.print(note));
+            let found = finder.find(&bundle)?;
             filler.faults.borrow_mut().extend(found.missing.iter().cloned());
             sources = found.over(&sources, &bundle).map_err(require_one_run)?;
-        } else if !is_task && !tenon_tekton::references::check(&bundle).is_empty() {
+        } else if !is_task {
             // With --task or --pipeline, only a part of the files runs. References that are missing
             // elsewhere are therefore only warnings.
-            let mut found = finder.find(&bundle)?;
-            std::mem::take(&mut found.notes).into_iter().for_each(|note| notes.print(note));
-            for missing in std::mem::take(&mut found.missing) {
-                let warning = Diagnostic { severity: Severity::Warning, ..missing };
+            let found = finder.find(&bundle)?;
+            filler.faults.borrow_mut().extend(found.shadowed.iter().cloned());
+            for missing in found.missing.iter().filter(|error| !found.shadowed.contains(error)) {
+                let warning = Diagnostic { severity: Severity::Warning, ..missing.clone() };
                 terminal::remark(&warning.render(terminal::stderr_style().has_color()));
             }
-            sources.extend(found.beside(&bundle));
+            match found.clone().over(&sources, &bundle) {
+                Ok(all) => sources = all,
+                // The runs disagree, and the user has selected none of them.
+                Err(_) => sources.extend(found.beside(&bundle)),
+            }
         }
         let faults = filler.faults.take();
         if !faults.is_empty() {
@@ -285,7 +288,6 @@ pub fn check_files(
     let here = LocalLibrary { resolvers, state_dir, root: &checkout.root, read_bytes: 0.into() };
     let finder = AnnotationResolver { flags, library: &here, fill: &|source| filler.fill(source) };
     let mut found = finder.find(&input.bundle)?;
-    found.notes.iter().for_each(|note| terminal::note(note));
     let missing = std::mem::take(&mut found.missing);
     let mut beside = found.beside(&input.bundle);
     let bundle = load(&[&sources[..], &beside].concat(), flags).bundle;

@@ -19,7 +19,7 @@ use tenon_intake::{
     self as intake, FetchedReference, FetchedReferencesByKey, LoadedDocuments, PreparedRun,
     RequestDraft, RequestNotice, RunRequest, StoredObjects,
 };
-use tenon_resolve::{self as resolve, ErrorKind};
+use tenon_resolve as resolve;
 use tenon_tekton::load::{Bundle, Diagnostic};
 use tokio::task::JoinSet;
 
@@ -190,8 +190,7 @@ struct ReferenceFetcher {
 }
 
 impl ReferenceFetcher {
-    /// Fetches the content of references in parallel. If a Task, Pipeline or StepAction cannot be
-    /// fetched, uses the object with the same name from the user's files instead.
+    /// Fetches the content of references in parallel.
     fn fetch(
         &mut self,
         wanted: Vec<Reference>,
@@ -242,27 +241,16 @@ impl ReferenceFetcher {
                 (Ok(answer.text), serde_json::to_value(answer.source).unwrap_or_default())
             }
             Err(error) => {
-                let stand_in =
-                    known.and_then(|known| find_substitute(known, reference, question, &error));
-                if let Some((name, text)) = stand_in {
-                    let kind = reference.kind;
-                    terminal::note(&format!(
-                        "using {kind} \"{name}\" from the files instead of {question}: {error}"
-                    ));
-                    (Ok(text), Value::Null)
-                } else {
-                    let namespace =
-                        known.map_or("default", |known| &known.run.metadata().namespace);
-                    let failed = FailedReference {
-                        resolver: question.resolver.clone(),
-                        params: question.params.clone(),
-                        message: format!("{} {question}: {error}", reference.kind),
-                        help: error.help.clone(),
-                        code: error.code(),
-                    };
-                    self.failed.insert(key.clone(), failed);
-                    (Err(error.in_tektons_words(question, namespace)), Value::Null)
-                }
+                let namespace = known.map_or("default", |known| &known.run.metadata().namespace);
+                let failed = FailedReference {
+                    resolver: question.resolver.clone(),
+                    params: question.params.clone(),
+                    message: format!("{} {question}: {error}", reference.kind),
+                    help: error.help.clone(),
+                    code: error.code(),
+                };
+                self.failed.insert(key.clone(), failed);
+                (Err(error.in_tektons_words(question, namespace)), Value::Null)
             }
         };
         let what = question.to_string();
@@ -290,26 +278,6 @@ impl ReferenceFetcher {
         });
         warnings
     }
-}
-
-/// Finds a local object with the same name to use in place of a remote object that cannot be
-/// fetched.
-fn find_substitute(
-    known: &Submission,
-    reference: &Reference,
-    question: &resolve::Reference,
-    error: &resolve::Error,
-) -> Option<(String, String)> {
-    if matches!(error.kind, ErrorKind::Invalid | ErrorKind::Unusable) {
-        return None;
-    }
-    let name = question.object_name()?;
-    let object = match reference.kind {
-        "Task" => serde_json::to_string(known.tasks.get(name)?),
-        "Pipeline" => serde_json::to_string(known.pipelines.get(name)?),
-        _ => serde_json::to_string(known.step_actions.get(name)?),
-    };
-    Some((name.to_owned(), object.ok()?))
 }
 
 /// Fetches remote documents that are referenced outside a run's spec, for example in its

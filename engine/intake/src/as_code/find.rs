@@ -52,15 +52,16 @@ struct FoundObject {
 }
 
 /// The Tasks and Pipelines to which the annotations of the runs refer.
+#[derive(Clone)]
 pub struct AnnotationObjects {
     /// The Tasks and Pipelines found for each run. If two have the same name, the first takes
     /// precedence.
     runs: Vec<(String, Vec<FoundObject>)>,
     /// Errors about Tasks and Pipelines that were not found.
     pub missing: Vec<Diagnostic>,
-    /// Notes telling the user that a Task or Pipeline could not be fetched, and that a local
-    /// definition with the same name is used instead.
-    pub notes: Vec<String>,
+    /// The errors in `missing` for which the user's files define an object with the same name. A run
+    /// that ignores such an error would use this object.
+    pub shadowed: Vec<Diagnostic>,
     /// The total size of the YAML values in the files that were loaded.
     pub yaml_size: usize,
 }
@@ -96,7 +97,7 @@ pub struct AnnotationResolver<'a, L> {
 struct FetchState {
     texts: Vec<(ObjectLocation, FetchedSource)>,
     missing: Vec<Diagnostic>,
-    notes: Vec<String>,
+    shadowed: Vec<Diagnostic>,
     /// The total size of the values in the files that were loaded for the current run.
     yaml_size: usize,
     /// The total size of the YAML values in the files that were loaded for all runs.
@@ -138,7 +139,7 @@ impl<L: FileProvider> AnnotationResolver<'_, L> {
         Ok(AnnotationObjects {
             runs: runs.collect(),
             missing: state.missing,
-            notes: state.notes,
+            shadowed: state.shadowed,
             yaml_size: state.total_yaml_size,
         })
     }
@@ -163,8 +164,7 @@ impl<L: FileProvider> AnnotationResolver<'_, L> {
         }
     }
 
-    /// Fetches the Tasks and Pipelines that each run references. If a fetch fails, falls back to
-    /// the object with the same name in the user's files.
+    /// Fetches the Tasks and Pipelines that each run references.
     fn fetch(
         &self,
         bundle: &Bundle,
@@ -221,18 +221,17 @@ impl<L: FileProvider> AnnotationResolver<'_, L> {
         };
         let AnnotationReference { kind, key: annotation, text } = &reference.named;
         let name = guess_name(text);
-        if bundle.find(kind, name).is_some() {
-            state
-                .notes
-                .push(format!("using {kind} \"{name}\" of the files instead of {text}: {why}"));
-            return None;
-        }
+        let is_shadowed = bundle.find(kind, name).is_some();
+        let remedy =
+            || format!("to use the {kind} \"{name}\" of your files, remove this reference");
+        let help = help.or_else(|| is_shadowed.then(remedy));
         let path = key(annotation);
         let message = format!("cannot fetch {kind} {text}: {why}");
         let found = reference.document.diagnostic(codes::ANNOTATION_MISSING, message, path.clone());
         let span = reference.document.locate_in(&path, text);
         let found = Diagnostic { span, help, ..found };
         if !state.missing.contains(&found) {
+            state.shadowed.extend(is_shadowed.then(|| found.clone()));
             state.missing.push(found);
         }
         None
