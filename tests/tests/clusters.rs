@@ -349,6 +349,20 @@ fn a_directory_goes_to_the_cluster_and_what_has_changed_comes_back() {
     check_built(&tenon, &run);
 }
 
+#[test]
+fn changes_that_are_too_large_stay_in_their_volume() {
+    let second = Fleet::start(1);
+    let tenon = Tenon::cluster(&kubeconfig(&second));
+    sources(&tenon);
+    let yaml = BUILD.replace("rm old", "head -c 22000000 /dev/urandom > out/large");
+    let run = tenon.run(&yaml, &["-w", "src=src"]).expect(5);
+    let (_, rest) = run.stderr.split_once("stay in the PersistentVolumeClaim ").expect(&run.stderr);
+
+    let error = tenon.tenon(&["runs", "files", "latest", "--to", "left"]).expect(3).stderr;
+    assert!(error.contains("[cluster/files]"), "{error}");
+    second.ask(&["claims", "show", rest.split(' ').next().unwrap()]).expect(0);
+}
+
 /// Runs `tenon` in the directory `project`.
 fn in_project(tenon: &Tenon, args: &[&str]) -> CommandOutput {
     finish(tenon.command(args).current_dir(tenon.dir().join("project")).spawn().unwrap())

@@ -43,6 +43,9 @@ pub(super) const HELPER_IMAGE: &str = "busybox";
 /// The name of the file that lists the changed files. If they are too large, the archive only
 /// contains this list.
 const CHANGED_FILES: &str = ".new";
+/// The name of the file that marks a directory whose changes are only in the volume. It contains the
+/// reason and the name of the volume.
+pub const NOT_FETCHED_FILE: &str = ".tenon-not-fetched";
 /// The timeout for copying the files that a run has changed back to this machine.
 const COPY_BACK_TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -122,6 +125,13 @@ pub fn check_directory_sizes(directories: &[PathBuf]) -> Result<(), BackendError
 }
 
 fn pack(directories: &[PathBuf]) -> Result<Vec<u8>, ApiError> {
+    if has_unfetched_changes(directories) {
+        let message = format!(
+            "a workspace lacks the changes of an earlier run, as its file {NOT_FETCHED_FILE} \
+             explains: repeat the whole run"
+        );
+        return Err(ApiError::new(ApiErrorKind::Refused, message));
+    }
     archive::pack(directories).map_err(|error| match error.kind() {
         ErrorKind::FileTooLarge => {
             let message = format!(
@@ -305,9 +315,31 @@ pub(super) async fn copy_back(
             Err(ApiError::new(ApiErrorKind::Unavailable, message))
         }
     };
-    fetched.map_err(|error| ApiError {
-        message: format!("cannot copy the changed files of the run back: {error}"),
-        ..error
+    fetched.map_err(|error| {
+        let mut message = format!("cannot copy the changed files of the run back: {error}");
+        let (namespace, claim, note) = (&place.namespace, place.volume_claim(), place.note());
+        let kept = format!(
+            "; they stay in the PersistentVolumeClaim {claim} until you run `kubectl delete \
+             configmap {note} --namespace {namespace}`"
+        );
+        match mark_as_unfetched(&place.directories, &format!("{message}{kept}\n")) {
+            Ok(()) => message.push_str(&kept),
+            Err(error) => message.push_str(&format!("; cannot keep their volume: {error}")),
+        }
+        ApiError { message, ..error }
+    })
+}
+
+fn mark_as_unfetched(directories: &[PathBuf], reason: &str) -> io::Result<()> {
+    directories.iter().try_for_each(|path| {
+        archive::open_workspace(path)?.write(NOT_FETCHED_FILE, reason.as_bytes(), 0o644)
+    })
+}
+
+/// Returns whether the volume of a run has the only copy of its changes to these directories.
+pub(super) fn has_unfetched_changes(directories: &[PathBuf]) -> bool {
+    directories.iter().any(|path| {
+        archive::open_workspace(path).and_then(|root| root.metadata(NOT_FETCHED_FILE)).is_ok()
     })
 }
 
@@ -473,7 +505,8 @@ async fn remove_parts(api: &Api, place: &RunLocation, count: usize) -> Result<()
     Ok(())
 }
 
-/// Removes everything that was created in the cluster to copy the directories of a run.
+/// Removes everything that was created in the cluster to copy the directories of a run, except for a
+/// volume whose changes were not fetched.
 pub(super) async fn remove(api: &Api, place: &RunLocation) -> Result<(), ApiError> {
     if place.directories.is_empty() {
         return Ok(());
@@ -487,6 +520,9 @@ pub(super) async fn remove(api: &Api, place: &RunLocation) -> Result<(), ApiErro
         parts += 1;
     }
     remove_parts(api, place, parts).await?;
+    if has_unfetched_changes(&place.directories) {
+        return Ok(());
+    }
     let claim = Resource::Claims.object_path(&place.namespace, &place.volume_claim());
     let mut delays = API_BACKOFF.delays();
     loop {

@@ -70,7 +70,7 @@ use tokio::task::JoinSet;
 pub use check::checks;
 use error::{ApiError, ApiErrorKind};
 use files::Helper;
-pub use files::check_directory_sizes;
+pub use files::{NOT_FETCHED_FILE, check_directory_sizes};
 use ignored_annotations::IgnoredAnnotations;
 use masked_values::MaskedValues;
 use proxy::KubectlProxy;

@@ -465,5 +465,9 @@ pub(super) async fn remove(api: &Api, place: &RunLocation) -> Result<(), ApiErro
     let text = |key: &str| said["data"][key].as_str().unwrap_or_default();
     let private = PrivateSecrets::of(&said);
     run_objects::remove(api, place, text("uid"), text("materials"), &private).await?;
+    // The note owns the volume.
+    if files::has_unfetched_changes(&place.directories) {
+        return Ok(());
+    }
     api.delete(&note, &json!({})).await
 }

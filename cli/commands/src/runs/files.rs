@@ -7,12 +7,14 @@ use serde_json::json;
 use tenon_blobs::{ChunkStore, Entry, Options, SnapshotId, list, restore_into};
 use tenon_engine::Time;
 use tenon_engine::cluster_run::{BACKEND, CLUSTER};
+use tenon_kubernetes_backend::NOT_FETCHED_FILE;
 use tenon_proto::control::v1::{Run, RunWorkspace};
 use tenon_reporter::pretty::format_size;
 
 use super::list::format_age;
 use super::{Destination, RunSource};
 use crate::args::RunsFilesArgs;
+use crate::codes;
 use crate::exit::{Exit, Failure};
 use crate::inspect::{format_table, print_output};
 
@@ -91,6 +93,7 @@ pub fn execute_files(runs: &dyn RunSource, args: &RunsFilesArgs) -> Result<Exit,
     let wanted =
         FilesRequest { run: &run, workspace, only, to: destination.as_ref(), quiet: args.quiet };
     let name = &workspace.known.name;
+    check_fetched(runs, &wanted)?;
     match runs.files(&wanted)? {
         WorkspaceFiles::Listed(entries) => {
             let value: Vec<_> = entries.iter().map(file_to_json).collect();
@@ -121,6 +124,26 @@ pub fn execute_files(runs: &dyn RunSource, args: &RunsFilesArgs) -> Result<Exit,
         }
     }
     Ok(Exit::Success)
+}
+
+/// Fails if a workspace only has its original files, because the changes are still in Kubernetes.
+fn check_fetched(runs: &dyn RunSource, wanted: &FilesRequest<'_>) -> Result<(), Failure> {
+    let only = Path::new(NOT_FETCHED_FILE);
+    match runs.files(&FilesRequest { only, to: None, quiet: true, ..*wanted }) {
+        Ok(_) if wanted.only != only => {}
+        Err(failure) if failure.exit == Exit::Cancelled => return Err(failure),
+        // If the marker cannot be listed for another reason, the request itself fails too.
+        _ => return Ok(()),
+    }
+    let (run, name) = (&wanted.run.id, &wanted.workspace.known.name);
+    let message = format!(
+        "the files that run {run} has changed in workspace {name} were not fetched from Kubernetes, where \
+         their volume is kept"
+    );
+    Err(Failure::new(Exit::Environment, message).code(codes::CLUSTER_FILES).hint(format!(
+        "this command downloads the reason and the name of the volume: tenon runs files {run} {name} --only \
+         {NOT_FETCHED_FILE} --to DIR"
+    )))
 }
 
 fn modification_time(entry: &Entry) -> Time {
