@@ -28,6 +28,8 @@ fn create_project(tenon: &Tenon, script: &str) {
     tenon.file("app/.tekton/ci.yaml", &pipeline(script));
     tenon.file("app/tenon.toml", "[run]\nworkspace = { source = \".\" }\n");
     tenon.file("app/input", "first");
+    let trust = tenon.command(&["trust"]).current_dir(tenon.dir().join("app")).spawn();
+    finish(trust.unwrap()).expect(0);
 }
 
 fn watch_command(tenon: &Tenon, args: &[&str]) -> Command {

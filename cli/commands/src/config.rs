@@ -5,6 +5,7 @@
 //! `./tenon.toml`, and this file overrides the user's config file. An unknown key is an error,
 //! which shows its position in the file.
 
+mod confinement;
 mod defaults;
 mod describe;
 mod files;
@@ -25,6 +26,7 @@ use defaults::set_defaults;
 use project_trust::ProjectTrust;
 use validation::{check_keys, failure_at};
 
+pub use confinement::{accept_created_file, are_files_trusted, confine_workspaces};
 pub use defaults::find_invalid_variable;
 pub use describe::describe_options;
 pub use files::{
@@ -72,6 +74,7 @@ Files
 Trust
   Other people can write the tenon.toml of a project. It can therefore only set options such as server,
   secret, resolver or allow-privileged, or name paths outside the project, after you have run `tenon trust`.
+  Until then, steps get copies of the directories that it binds.
 ";
 
 /// Returns `command` with new defaults for its flags, taken from environment variables and config

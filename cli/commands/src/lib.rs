@@ -141,7 +141,7 @@ fn execute(coordinators: &CoordinatorCommands) -> Result<Exit, Failure> {
             None => return usage_errors::handle_parse_error(command, error),
         },
     };
-    let cli =
+    let mut cli =
         Cli::from_arg_matches(&matches).map_err(|error| usage_errors::parse_failure(&error))?;
     let state_dir = cli.state_dir.clone().unwrap_or_else(tenon_history::default_state_dir);
     // Containers mount directories inside the state directory, and mounts need absolute paths.
@@ -165,17 +165,23 @@ fn execute(coordinators: &CoordinatorCommands) -> Result<Exit, Failure> {
     if matches!(cli.command, Command::Run(_) | Command::Validate(_)) {
         project::restore_schema();
     }
-    match cli.command {
-        Command::Run(mut args) => {
-            args.typed = matches
-                .subcommand_matches("run")
-                .map(CommandLineOptions::from_matches)
-                .unwrap_or_default();
-            usage_errors::merge_paths(&mut args.files, &matches)?;
-            run::execute_command(*args, server, state_dir)
+    if let Command::Run(args) = &mut cli.command {
+        args.typed = matches
+            .subcommand_matches("run")
+            .map(CommandLineOptions::from_matches)
+            .unwrap_or_default();
+        usage_errors::merge_paths(&mut args.files, &matches)?;
+        if server.is_none() {
+            config::confine_workspaces(args, &all_commands, &files)?;
         }
+    }
+    if server.is_some() {
+        run::cluster_flags::adapt_command(&mut cli.command, &matches)?;
+    }
+    match cli.command {
+        Command::Run(args) => run::execute_command(*args, server, state_dir),
         Command::Init(args) => project::init(&args),
-        Command::Trust(args) => config::execute_trust(&args, &all_commands, &files),
+        Command::Trust(args) => config::execute_trust(&args, &all_commands),
         Command::Validate(mut args) => {
             // Resolver commands from a config file are ignored, because validating untrusted files
             // must not execute their commands.
@@ -230,7 +236,7 @@ fn execute(coordinators: &CoordinatorCommands) -> Result<Exit, Failure> {
         Command::Orgs(args) => orgs::orgs(&args.command, server).map_err(Failure::wrapped),
         Command::Listeners(args) => {
             let mut parse =
-                |options: &[String]| parse_run_options(options, &mut all_commands, &files);
+                |options: &[String]| parse_run_options(options, server, &mut all_commands, &files);
             listeners::listeners(&args.command, server, state_dir, &mut parse)
         }
         Command::Waiting(args) => reviews::list_waiting(&args, server).map_err(Failure::wrapped),
@@ -267,6 +273,7 @@ fn is_typed(matches: &clap::ArgMatches, id: &str) -> bool {
 /// the runs itself.
 fn parse_run_options(
     options: &[String],
+    server: Option<&str>,
     all_commands: &mut clap::Command,
     files: &[config::ConfigFile],
 ) -> Result<RunArgs, Failure> {
@@ -302,7 +309,12 @@ fn parse_run_options(
             .hint("only the options that control how runs execute belong there, e.g. --backend"));
     }
     let args = RunArgs::from_arg_matches(matches).map_err(invalid)?;
-    Ok(RunArgs { typed: CommandLineOptions::from_matches(matches), ..args })
+    let mut args = RunArgs { typed: CommandLineOptions::from_matches(matches), ..args };
+    match server {
+        Some(_) => run::cluster_flags::adapt_run(&mut args, matches)?,
+        None => config::confine_workspaces(&mut args, all_commands, files)?,
+    }
+    Ok(args)
 }
 
 /// Prints an error and the suggestion for solving it. All commands report their errors with this

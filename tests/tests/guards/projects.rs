@@ -161,6 +161,95 @@ fn a_link_with_the_name_of_a_volume_type_grants_no_directory() {
     assert!(run.stdout.contains("--allow-host-path"), "{}", run.stdout);
 }
 
+/// Returns a TaskRun that executes a script in the workspace `source`. `fields` are added to its spec.
+fn run_in_source(script: &str, labels: &str, fields: &str) -> String {
+    format!(
+        "{{apiVersion: tekton.dev/v1, kind: TaskRun, metadata: {{name: r, labels: {{{labels}}}}}, spec: {{
+          taskSpec: {{workspaces: [{{name: source, optional: true}}], steps: [{{name: s, image: busybox,
+            workingDir: $(workspaces.source.path), script: '{script}'}}]}}, {fields}}}}}"
+    )
+}
+
+#[test]
+fn steps_only_change_the_directory_of_a_trusted_config_file() {
+    let run = run_in_source("touch written", "", "");
+    let config = "run.workspace = {source = '.'}";
+    let checkout = Checkout::new(&[("pipeline.yaml", &run), ("tenon.toml", config)]);
+    let written = checkout.0.dir().join("clone/written");
+
+    assert!(checkout.tenon(&["run"]).expect(0).stderr.contains("`tenon trust`"));
+    checkout.tenon(&["runs", "rerun", "latest"]).expect(0);
+    assert!(!written.exists());
+
+    checkout.tenon(&["trust"]).expect(0);
+    checkout.tenon(&["run"]).expect(0);
+    assert!(written.exists());
+}
+
+#[test]
+fn the_config_file_of_init_binds_the_directory_without_trust() {
+    let checkout = Checkout::new(&[]);
+    checkout.tenon(&["init"]).expect(0);
+    checkout.0.file("clone/run.yaml", &run_in_source("touch written", "", ""));
+    checkout.tenon(&["run", "-f", "run.yaml"]).expect(0);
+    assert!(checkout.0.dir().join("clone/written").exists());
+}
+
+#[test]
+fn only_a_file_of_a_trusted_project_can_select_kubernetes() {
+    let run = run_in_source("true", "tenon.dev/backend: cluster", "");
+    let checkout = Checkout::new(&[("pipeline.yaml", &run), ("nested/.tekton/run.yaml", &run)]);
+    checkout.0.file("outside/run.yaml", &run);
+    let is_refused = |file: &str| {
+        // Without a path, a run that is allowed fails because it finds no kubectl.
+        let mut command = checkout.command(&["run", "--backend", "auto", "-f", file]);
+        finish(command.env("PATH", "").spawn().unwrap()).stderr.contains("[project/untrusted]")
+    };
+
+    assert!(is_refused("pipeline.yaml"));
+    checkout.tenon(&["trust"]).expect(0);
+    assert!(!is_refused("pipeline.yaml"));
+    assert!(is_refused("../outside/run.yaml") && is_refused("nested/.tekton/run.yaml"));
+}
+
+#[test]
+fn a_local_claim_belongs_to_its_project() {
+    let claim = "[{name: source, persistentVolumeClaim: {claimName: data}}]";
+    let read = run_in_source("cat state", "", &format!("workspaces: {claim}"));
+    let checkout = Checkout::new(&[("pipeline.yaml", &read)]);
+    let write = run_in_source("echo private > state", "", "");
+    checkout.0.run(&write, &["-w", "source=claim:data"]).expect(0);
+    let assert_refused = |args: &[&str]| {
+        let error = checkout.tenon(args).expect(2).stderr;
+        assert!(error.contains("[claim/other-project]") && error.contains("--share"), "{error}");
+    };
+
+    assert_refused(&["run"]);
+    assert_refused(&["claims", "create", "data"]);
+    let volume = run_in_source("true", "", &format!("podTemplate: {{volumes: {claim}}}"));
+    checkout.0.file("clone/volume.yaml", &volume);
+    assert_refused(&["run", "-f", "volume.yaml"]);
+    checkout.0.file("clone/tenon.toml", "run.workspace = {source = 'claim:data'}");
+    assert_refused(&["run"]);
+
+    for command in [&["run", "-w", "source=claim:data"][..], &["runs", "rerun", "latest"]] {
+        assert!(checkout.tenon(command).expect(0).stdout.contains("private"));
+    }
+    checkout.tenon(&["claims", "create", "data", "--share"]).expect(0);
+    assert!(checkout.tenon(&["run"]).expect(0).stdout.contains("private"));
+    checkout.0.run(&read, &[]).expect(0);
+}
+
+#[test]
+fn a_claim_of_an_earlier_release_keeps_its_files_when_a_project_takes_it() {
+    let claim = "workspaces: [{name: source, persistentVolumeClaim: {claimName: data}}]";
+    let checkout = Checkout::new(&[("pipeline.yaml", &run_in_source("cat state", "", claim))]);
+    checkout.0.file("state/claims/default/data/state", "kept");
+    assert!(checkout.tenon(&["run"]).expect(2).stderr.contains("tenon claims create data"));
+    checkout.tenon(&["claims", "create", "data"]).expect(0);
+    assert!(checkout.tenon(&["run"]).expect(0).stdout.contains("kept"));
+}
+
 #[test]
 fn init_writes_through_no_link() {
     for (link, target) in [

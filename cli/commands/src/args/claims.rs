@@ -8,7 +8,9 @@ use super::{Output, SnapshotsChoice};
 ///
 /// A run uses a claim through a workspace or volume with a `persistentVolumeClaim`. If you have
 /// created a claim with this name in the namespace of the run, the run finds the files of earlier
-/// runs there. Otherwise it gets an empty directory, which is deleted at the end of the run.
+/// runs there. Otherwise its task fails before it starts.
+///
+/// A claim of this machine belongs to the project in which you have created it.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
     tenon claims create maven-cache\n  \
@@ -45,6 +47,10 @@ pub struct ClaimsCreateArgs {
     /// the token permits]
     #[arg(short, long, value_name = "NAME")]
     pub namespace: Option<String>,
+
+    /// Let the current project use a claim of this machine that belongs to another project
+    #[arg(long)]
+    pub share: bool,
 
     /// When to save a copy of the claim's files, so that tasks on other agents can use them: after
     /// each task that can change them (task-end), or never [default: the setting of the cluster]

@@ -46,15 +46,16 @@ pub struct InitProjectArgs {
     pub output: Output,
 }
 
-/// Allow the tenon.toml of this project to set all options
+/// Trust this project: its tenon.toml can set all options, and its runs can select Kubernetes
 ///
-/// Without your trust, this file cannot grant privileges, name paths outside the project, start
-/// programs, or select a cluster. Read it before you trust it. If the file changes or moves, you
-/// have to trust it again.
+/// Without your trust, tenon.toml cannot grant privileges, name paths outside the project, start
+/// programs, or select a cluster. Steps get copies of the directories that it binds, and no label can
+/// send a run to Kubernetes. Read the file and the pipelines before you trust them. If tenon.toml
+/// changes or the project moves, you have to trust it again.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  tenon trust\n  tenon trust --revoke")]
 pub struct TrustProjectArgs {
-    /// Stop trusting the file
+    /// Stop trusting the project
     #[arg(long)]
     pub revoke: bool,
 }

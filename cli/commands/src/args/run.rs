@@ -11,6 +11,7 @@ use super::{
     EventArgs, FileArgs, KubeArgs, OnFailureArgs, Output, PolicyArgs, ProtectArgs, ResolverArgs,
     SecretArgs,
 };
+use crate::claims::ClaimAccess;
 use crate::{input, other_tools};
 
 // The headings in the help text of `tenon run`. The shared groups of options have further headings.
@@ -29,9 +30,9 @@ const TENON_CLUSTER: &str = "Runs on a Tenon cluster";
 /// everything immediately.
 ///
 /// With --server, the agents of a Tenon cluster execute the steps, and the output appears here.
-/// Directories that you bind with --workspace are uploaded, without the files that `.tenonignore`
-/// lists. Your directories do not change; `tenon runs files` downloads the files that a run has
-/// written.
+/// Directories that you bind with --workspace are uploaded, without Git's credentials and without
+/// the files that Git or `.tenonignore` ignores. Your directories do not change; `tenon runs files`
+/// downloads the files that a run has written.
 ///
 /// Exit codes: 0 success, 1 internal error, 2 wrong usage, 3 problem of the environment (such as a
 /// missing Docker daemon), 4 invalid input, 5 failed task, 6 timeout, 130 cancelled. If there are
@@ -114,7 +115,7 @@ pub struct RunArgs {
     /// (auto)
     ///
     /// Runs with the label `tenon.dev/backend: cluster` use a Kubernetes cluster without this
-    /// option.
+    /// option, after you have run `tenon trust` in their project.
     #[arg(long, value_enum, default_value = "auto", value_name = "BACKEND",
           help_heading = EXECUTION)]
     pub backend: BackendChoice,
@@ -205,6 +206,10 @@ pub struct RunArgs {
     /// Whether `tenon runs reproduce` executes a task of a cluster, on temporary workspaces.
     #[arg(skip)]
     pub is_reproduction: bool,
+
+    /// The claims of this machine that the runs may use.
+    #[arg(skip)]
+    pub claims: ClaimAccess,
 
     /// Whether `--host-fallback` has selected the host backend.
     #[arg(skip)]

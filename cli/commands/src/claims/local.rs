@@ -14,9 +14,11 @@ use serde::Serialize;
 use tenon_agent::local_claims;
 use tenon_tekton::names::is_subdomain;
 
+use super::access::{foreign_claim_failure, read_projects, write_projects};
 use crate::args::ClaimsCommand;
 use crate::exit::{Exit, Failure};
 use crate::inspect::{format_table, print_output};
+use crate::runs::Project;
 use crate::{remote, terminal};
 
 /// A PersistentVolumeClaim of this machine, which is a directory that several runs can use.
@@ -25,6 +27,41 @@ struct LocalClaim {
     namespace: String,
     name: String,
     path: PathBuf,
+    /// The directories of the projects whose runs may use the claim. Empty until they are read.
+    projects: Vec<String>,
+}
+
+impl LocalClaim {
+    fn key(&self) -> String {
+        format!("{}/{}", self.namespace, self.name)
+    }
+
+    fn with_projects(self, state_dir: &Path) -> Result<LocalClaim, Failure> {
+        Ok(LocalClaim { projects: read_projects(state_dir, &self.key())?, ..self })
+    }
+
+    /// Creates the claim for a project, or adds the project to an existing claim. Without `is_shared`,
+    /// fails if the claim belongs to other projects only.
+    fn create(
+        mut self,
+        state_dir: &Path,
+        project: Option<String>,
+        is_shared: bool,
+    ) -> Result<LocalClaim, Failure> {
+        if self.path.is_dir() {
+            self = self.with_projects(state_dir)?;
+        }
+        if let Some(project) = project.filter(|project| !self.projects.contains(project)) {
+            if !self.projects.is_empty() && !is_shared {
+                return Err(foreign_claim_failure(&self.namespace, &self.name, &self.projects));
+            }
+            self.projects.retain(|directory| Path::new(directory).exists());
+            self.projects.push(project);
+        }
+        write_projects(state_dir, &self.key(), &self.projects)?;
+        create_directory(&self.path).map_err(|error| io_failure("create", &self.path, &error))?;
+        Ok(self)
+    }
 }
 
 /// Executes a subcommand of `tenon claims` without a cluster.
@@ -38,8 +75,8 @@ pub(super) fn claims(command: &ClaimsCommand, state_dir: &Path) -> Result<Exit, 
                 return Err(Failure::new(Exit::Usage, message));
             }
             let claim = claim_path(&root, args.namespace.as_deref(), &args.name)?;
-            create_directory(&claim.path)
-                .map_err(|error| io_failure("create", &claim.path, &error))?;
+            let project = Project::current().map(|project| project.directory());
+            let claim = claim.create(state_dir, project, args.share)?;
             print_output(args.output, &claim, || {
                 format!("claim {} is ready: {}\n", claim.name, claim.path.display())
             })?;
@@ -47,10 +84,13 @@ pub(super) fn claims(command: &ClaimsCommand, state_dir: &Path) -> Result<Exit, 
         ClaimsCommand::List(args) => {
             let mut claims = list_all(&root).map_err(|error| io_failure("read", &root, &error))?;
             claims.retain(|it| args.namespace.as_ref().is_none_or(|only| it.namespace == *only));
+            let claims = claims.into_iter().map(|claim| claim.with_projects(state_dir));
+            let claims = claims.collect::<Result<Vec<_>, _>>()?;
             print_output(args.output, &claims, || format_claims(&claims))?;
         }
         ClaimsCommand::Show(args) => {
             let claim = find_existing(&root, args.namespace.as_deref(), &args.name)?;
+            let claim = claim.with_projects(state_dir)?;
             print_output(args.output, &claim, || format_claims(std::slice::from_ref(&claim)))?;
         }
         ClaimsCommand::Remove(args) => {
@@ -74,6 +114,7 @@ pub(super) fn claims(command: &ClaimsCommand, state_dir: &Path) -> Result<Exit, 
                 let message = format!("cannot remove the claim {name}: {}", error.message);
                 Failure::new(Exit::Environment, message).code(error.code)
             })?;
+            write_projects(state_dir, &claim.key(), &[])?;
             terminal::remark(&format!("claim {name} is removed"));
         }
     }
@@ -96,16 +137,21 @@ pub fn claim_directories(
     let claims = list_all(&root).map_err(|error| io_failure("read", &root, &error))?;
     let path = |claim: LocalClaim| {
         let path = claim.path.canonicalize().ok()?;
-        Some((format!("{}/{}", claim.namespace, claim.name), path.to_str()?.to_owned()))
+        Some((claim.key(), path.to_str()?.to_owned()))
     };
     Ok((claims.into_iter().filter_map(path).collect(), Some(lock)))
 }
 
-/// Creates a claim on this machine, unless it exists.
-pub fn create_if_missing(state_dir: &Path, namespace: &str, name: &str) -> Result<(), Failure> {
-    let LocalClaim { path, .. } = claim_path(&state_dir.join("claims"), Some(namespace), name)?;
-    if !path.is_dir() {
-        create_directory(&path).map_err(|error| io_failure("create", &path, &error))?;
+/// Creates a claim on this machine for a project, unless it exists.
+pub fn create_if_missing(
+    state_dir: &Path,
+    namespace: &str,
+    name: &str,
+    project: Option<&str>,
+) -> Result<(), Failure> {
+    let claim = claim_path(&state_dir.join("claims"), Some(namespace), name)?;
+    if !claim.path.is_dir() {
+        claim.create(state_dir, project.map(str::to_owned), false)?;
         super::report_creation(name);
     }
     Ok(())
@@ -123,6 +169,7 @@ fn claim_path(root: &Path, namespace: Option<&str>, name: &str) -> Result<LocalC
             namespace: namespace.to_owned(),
             name: name.to_owned(),
             path: root.join(namespace).join(name),
+            projects: Vec::new(),
         }),
         Some(text) => Err(Failure::new(
             Exit::Usage,
@@ -159,7 +206,12 @@ fn list_all(root: &Path) -> io::Result<Vec<LocalClaim>> {
     for namespace in subdirectories(root)? {
         for name in subdirectories(&root.join(&namespace))? {
             let path = root.join(&namespace).join(&name);
-            claims.push(LocalClaim { namespace: namespace.clone(), name, path });
+            claims.push(LocalClaim {
+                namespace: namespace.clone(),
+                name,
+                path,
+                projects: Vec::new(),
+            });
         }
     }
     Ok(claims)
@@ -188,12 +240,14 @@ fn format_claims(claims: &[LocalClaim]) -> String {
         return "there are no claims yet\n".to_owned();
     }
     let row = |claim: &LocalClaim| {
-        [claim.namespace.clone(), claim.name.clone(), claim.path.display().to_string()]
+        let projects =
+            if claim.projects.is_empty() { "-".to_owned() } else { claim.projects.join(", ") };
+        [claim.namespace.clone(), claim.name.clone(), claim.path.display().to_string(), projects]
     };
-    let rows: Vec<[String; 3]> = claims.iter().map(row).collect();
-    format_table(&["NAMESPACE", "NAME", "DIRECTORY"], &rows)
+    let rows: Vec<[String; 4]> = claims.iter().map(row).collect();
+    format_table(&["NAMESPACE", "NAME", "DIRECTORY", "PROJECTS"], &rows)
 }
 
-fn io_failure(what: &str, path: &Path, error: &io::Error) -> Failure {
+pub(super) fn io_failure(what: &str, path: &Path, error: &io::Error) -> Failure {
     Failure::new(Exit::Environment, format!("cannot {what} {}: {error}", path.display()))
 }

@@ -1,6 +1,7 @@
 //! The command `tenon claims`: manages the PersistentVolumeClaims of a cluster or of this machine.
 //! A claim is a directory that is kept after the runs that use it.
 
+mod access;
 mod local;
 
 use std::collections::BTreeSet;
@@ -20,6 +21,7 @@ use crate::inspect::{format_table, print_output};
 use crate::remote::{self, NameKind, Purpose, Remote, resolve_name, warn_about_unused_namespace};
 use crate::terminal;
 
+pub use access::ClaimAccess;
 pub use local::{claim_directories, create_if_missing};
 
 /// Explains the state `lost`.

@@ -46,6 +46,19 @@ impl ConfigFile {
         })
     }
 
+    /// Reads the config file of the current project. A missing file counts as an empty one.
+    pub(super) fn read_of_project_or_empty() -> Result<ConfigFile, Failure> {
+        if let Some(file) = ConfigFile::read_of_project()? {
+            return Ok(file);
+        }
+        let path = project_config::find_file();
+        let project = ProjectDirectory::open(path.parent().unwrap_or(&path)).map_err(|error| {
+            Failure::new(Exit::Environment, format!("cannot open the project: {error}"))
+        })?;
+        let source = Source { name: path.display().to_string(), text: "".into() };
+        Ok(ConfigFile { source: Arc::new(source), project: Some(project) })
+    }
+
     /// Reads a config file that the user controls.
     fn read(path: &Path) -> Result<Option<ConfigFile>, Failure> {
         ConfigFile::new(path, input::read_text(path).map(|text| (text, None)))

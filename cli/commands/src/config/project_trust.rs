@@ -45,6 +45,9 @@ const LOCAL_COMMANDS: [&str; 10] = [
     "help-config",
 ];
 
+/// The beginning of the record for a file that `tenon init` has written. It grants less than trust.
+const CREATED_PREFIX: &str = "created ";
+
 /// A key of a project's config file that only has an effect if the user trusts the file.
 pub struct RestrictedKey {
     /// The names of the command and its subcommand. Empty for a global option.
@@ -82,12 +85,27 @@ pub struct ProjectTrust {
     fingerprint: String,
     keys: Vec<RestrictedKey>,
     is_trusted: bool,
+    /// Whether `tenon init` has written this file on this machine.
+    is_created: bool,
 }
 
 impl ProjectTrust {
     /// Examines a project's config file. Returns `None` for the user's own files.
     pub fn of_file(command: &Command, file: &ConfigFile) -> Result<Option<ProjectTrust>, Failure> {
-        let Some(project) = &file.project else { return Ok(None) };
+        file.project.as_ref().map(|project| ProjectTrust::new(command, file, project)).transpose()
+    }
+
+    /// Examines the current project, even if it has no config file or `--config` selects another.
+    pub fn of_current_project(command: &Command) -> Result<ProjectTrust, Failure> {
+        let trust = ProjectTrust::of_file(command, &ConfigFile::read_of_project_or_empty()?)?;
+        trust.ok_or_else(|| Failure::new(Exit::Internal, "tenon.toml belongs to no project"))
+    }
+
+    fn new(
+        command: &Command,
+        file: &ConfigFile,
+        project: &ProjectDirectory,
+    ) -> Result<ProjectTrust, Failure> {
         let text = &file.source.text;
         let keys = find_keys(command, &[], &parse_file(command, file)?, project, text);
         let mut hash = Sha256::new_with_prefix(text.as_bytes());
@@ -102,8 +120,20 @@ impl ProjectTrust {
         let path =
             project.root().join(Path::new(&file.source.name).file_name().unwrap_or_default());
         let recorded = record_path(&path).and_then(fs::read_to_string);
-        let is_trusted = recorded.is_ok_and(|recorded| recorded == fingerprint);
-        Ok(Some(ProjectTrust { path, fingerprint, keys, is_trusted }))
+        let recorded = recorded.as_deref().ok();
+        let is_trusted = recorded == Some(&fingerprint);
+        let is_created =
+            recorded.and_then(|text| text.strip_prefix(CREATED_PREFIX)) == Some(&fingerprint);
+        Ok(ProjectTrust { path, fingerprint, keys, is_trusted, is_created })
+    }
+
+    pub fn is_trusted(&self) -> bool {
+        self.is_trusted
+    }
+
+    /// Returns whether steps may change the directories that the file binds.
+    pub fn may_bind_directories(&self) -> bool {
+        self.is_trusted || self.is_created
     }
 
     /// Returns whether the user has trusted this link, with its current target, for an option.
@@ -151,8 +181,16 @@ impl ProjectTrust {
     }
 
     fn save(&self) -> Result<(), Failure> {
+        self.write_record(&self.fingerprint)
+    }
+
+    pub fn save_as_created(&self) -> Result<(), Failure> {
+        self.write_record(&format!("{CREATED_PREFIX}{}", self.fingerprint))
+    }
+
+    fn write_record(&self, text: &str) -> Result<(), Failure> {
         record_path(&self.path)
-            .and_then(|record| replace_private_file(&record, &self.fingerprint))
+            .and_then(|record| replace_private_file(&record, text))
             .map_err(|error| record_failure(&error))
     }
 }
@@ -294,16 +332,10 @@ pub fn require_trust(command: &Command, files: &[ConfigFile]) -> Result<(), Fail
 }
 
 /// Executes the command `tenon trust`.
-pub fn execute_trust(
-    args: &TrustProjectArgs,
-    command: &Command,
-    files: &[ConfigFile],
-) -> Result<Exit, Failure> {
-    let Some(trust) = examine_project(command, files)? else {
-        return Err(Failure::new(Exit::Usage, "there is no tenon.toml to trust").code(codes::CONFIG_MISSING)
-            .hint("run the command in a project with this file; a file selected with --config needs no trust"));
-    };
-    let path = escape_controls(&trust.path.to_string_lossy()).into_owned();
+pub fn execute_trust(args: &TrustProjectArgs, command: &Command) -> Result<Exit, Failure> {
+    let trust = ProjectTrust::of_current_project(command)?;
+    let project = trust.path.parent().unwrap_or(&trust.path).to_string_lossy();
+    let path = escape_controls(&project);
     if args.revoke {
         match record_path(&trust.path).and_then(fs::remove_file) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
@@ -311,12 +343,15 @@ pub fn execute_trust(
             }
             _ => terminal::note(&format!("{path} is no longer trusted")),
         }
-    } else if trust.keys.is_empty() {
-        terminal::note(&format!("{path} sets no options that need trust"));
     } else {
-        terminal::note(&trust.describe());
+        if !trust.keys.is_empty() {
+            terminal::note(&trust.describe());
+        }
         trust.save()?;
-        terminal::note("the file is trusted until it changes; `tenon trust --revoke` undoes this");
+        terminal::note(&format!(
+            "{path} is trusted until its tenon.toml changes: steps can change the directories that this file binds, \
+             and its runs can select Kubernetes; `tenon trust --revoke` undoes this"
+        ));
     }
     Ok(Exit::Success)
 }

@@ -84,6 +84,13 @@ pub fn init(args: &InitProjectArgs) -> Result<Exit, Failure> {
     }
     if !args.dry_run {
         files::write_files(&contents, args.force)?;
+        // Other pipelines can come from a clone, and must not get the directory.
+        if contents.iter().any(|(path, _)| *path == SETTINGS_PATH)
+            && existing.iter().all(|path| is_generated(path))
+            && let Err(failure) = crate::config::accept_created_file()
+        {
+            terminal::note(&format!("steps will get a copy of the project: {}", failure.message));
+        }
     }
     let report = InitReport {
         found: &plan.found,

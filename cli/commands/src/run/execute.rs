@@ -32,7 +32,6 @@ use super::missing_rights::check_rights;
 use super::next_commands::{NextCommands, state_dir_flag};
 use super::{RunSettings, exit_code, open_store, otlp_logs, otlp_traces, watch, worktree};
 use crate::args::{BackendChoice, OnFailureChoice, Output};
-use crate::claims::claim_directories;
 use crate::exit::{Exit, Failure, state_directory_failure};
 use crate::policy::{add_workspaces, create_policy};
 use crate::protect::{
@@ -58,6 +57,9 @@ const WATCH_GRACE_PERIOD_MS: u64 = 2_000;
 
 /// Executes all runs in order. Returns the exit code of the first run that has failed, or success.
 pub fn execute(settings: &RunSettings, prepared: Vec<PreparedRun>) -> Result<Exit, Failure> {
+    for run in &prepared {
+        settings.args.claims.check(&settings.state_dir, &run.submission)?;
+    }
     start_runtime()?.block_on(run_all(settings, prepared))
 }
 
@@ -98,7 +100,7 @@ async fn run_all(settings: &RunSettings, mut prepared: Vec<PreparedRun>) -> Resu
     };
     let (to_agent, inbox) = mpsc::channel(CHANNEL_CAPACITY);
     let (outbox, from_agent) = mpsc::channel(CHANNEL_CAPACITY);
-    let (claims, _held) = claim_directories(&settings.state_dir)?;
+    let (claims, _held) = settings.args.claims.directories(&settings.state_dir)?;
     let state_dir = settings.state_dir.clone();
     let project = Project::current().map(|project| project.directory());
     let grace_ms = if watch::is_watched() { WATCH_GRACE_PERIOD_MS } else { GRACE_PERIOD_MS };

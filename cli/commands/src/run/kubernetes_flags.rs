@@ -1,9 +1,12 @@
 //! Checks the flags of `tenon run` that depend on whether the steps run on a Kubernetes cluster.
 
+use std::collections::BTreeSet;
+
 use tenon_intake::PreparedRun;
 
 use crate::args::{BackendChoice, RunArgs};
 use crate::exit::{Exit, Failure};
+use crate::{codes, config};
 
 /// Fails if the user has typed a flag that has no effect with the selected backend. Some flags only
 /// work on a Kubernetes cluster, and others only without one.
@@ -41,15 +44,29 @@ pub fn uses_kubernetes(args: &RunArgs, server: Option<&str>) -> Option<bool> {
 }
 
 /// Selects the backend that executes the runs on this machine. Fails if some of the runs are for a
-/// Kubernetes cluster and others are not.
-pub fn select_backend(args: &RunArgs, runs: &[PreparedRun]) -> Result<BackendChoice, Failure> {
+/// Kubernetes cluster and others are not, or if only untrusted `files` select Kubernetes.
+pub fn select_backend(
+    args: &RunArgs,
+    runs: &[PreparedRun],
+    files: &BTreeSet<String>,
+) -> Result<BackendChoice, Failure> {
     let count = runs.iter().filter(|run| run.submission.delegated).count();
     match (count, args.typed.kube) {
         (0, Some(flag)) => {
             Err(Failure::new(Exit::Usage, format!("{flag} requires --backend cluster")))
         }
         (0, None) => Ok(args.backend),
-        (count, _) if count == runs.len() => Ok(BackendChoice::Cluster),
+        (count, flag) if count == runs.len() => {
+            let is_requested = args.backend == BackendChoice::Cluster || flag.is_some();
+            if is_requested || config::are_files_trusted(files) {
+                return Ok(BackendChoice::Cluster);
+            }
+            let message = "a file selects Kubernetes with tenon.dev/backend, which would use your kubeconfig, \
+                           but it does not belong to a trusted project";
+            Err(Failure::new(Exit::Usage, message).code(codes::PROJECT_UNTRUSTED).hint(
+                "allow this with --backend cluster or `tenon trust`, or run on this machine with --backend docker",
+            ))
+        }
         (count, _) => {
             let all = runs.len();
             let message = format!(

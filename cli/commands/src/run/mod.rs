@@ -3,6 +3,7 @@
 
 pub mod backend;
 mod cached_directories;
+pub mod cluster_flags;
 mod debug_lines;
 pub mod display;
 mod execute;
@@ -32,6 +33,7 @@ use tenon_tekton::load::{Source, load, replace_cluster_tasks};
 use crate::args::{BackendChoice, RunArgs};
 use crate::exit::{Exit, Failure};
 use crate::pipelines_as_code::{RunFiles, RunGroup};
+use crate::runs::Project;
 use crate::{claims, input, pipelines_as_code, references, remote, shell};
 
 pub use execute::{execute, granted_directories};
@@ -98,6 +100,11 @@ pub fn execute_command(
         let answers = FetchedReferencesByKey::new();
         let request = PreparedRequest { request, answers, runs: 1, clean_copies: Vec::new() };
         return remote::with_patient_cluster(server, settings.args.quiet, async |remote| {
+            let namespace = settings.args.namespace.as_deref().unwrap_or_default();
+            let sources = request.request.workspaces.iter().map(|(_, source)| source.as_str());
+            for claim in sources.filter_map(tenon_intake::claim) {
+                claims::create_in_cluster_if_missing(&remote, namespace, claim).await?;
+            }
             remote::submit_runs(&remote, &settings, std::slice::from_ref(&request)).await
         });
     }
@@ -230,15 +237,22 @@ fn execute_requests(
         }),
         None if settings.args.detach => Err(remote::needs_cluster("run --detach")),
         None => {
-            settings.args.backend = kubernetes_flags::select_backend(&settings.args, &prepared)?;
+            settings.args.backend =
+                kubernetes_flags::select_backend(&settings.args, &prepared, selected)?;
             if prepared.iter().any(|run| run.submission.snapshots().next().is_some()) {
                 let message = "a workspace uses a snapshot, which only exists in a cluster";
                 return Err(Failure::new(Exit::Usage, message).hint(
                     "bind the workspace to a directory with -w NAME=DIR, or select the cluster with --server URL",
                 ));
             }
+            let access = &mut settings.args.claims;
+            access.project = Project::current().map(|project| project.directory());
             for (namespace, claim) in claims {
-                claims::create_if_missing(&settings.state_dir, namespace, claim)?;
+                let project = access.project.as_deref();
+                claims::create_if_missing(&settings.state_dir, namespace, claim, project)?;
+                if settings.args.typed.workspaces {
+                    access.named.insert(format!("{namespace}/{claim}"));
+                }
             }
             for run in prepared.iter().map(|run| &run.submission).filter(|run| !run.delegated) {
                 for claim in run.defined_claims() {

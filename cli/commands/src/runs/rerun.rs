@@ -20,7 +20,7 @@ use tenon_tekton::k8s::Secret;
 use tenon_tekton::object::Object;
 
 use crate::args::{BackendChoice, KubeArgs, PolicyArgs, ProtectArgs, RunArgs, RunsRerunArgs};
-use crate::claims::claim_directories;
+use crate::claims::{ClaimAccess, create_if_missing};
 use crate::config::link_failure;
 use crate::exit::{Exit, Failure};
 use crate::input::ResolvedPath;
@@ -51,6 +51,9 @@ pub struct StoredRequest {
     allowed_targets: Vec<PathBuf>,
     #[serde(default)]
     protect: ProtectArgs,
+    /// The claims that the run may use. Earlier releases did not store this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    claim_access: Option<ClaimAccess>,
 }
 
 impl StoredRequest {
@@ -73,7 +76,14 @@ impl StoredRequest {
                 .map(|path| path_to_store(Path::new(path)))
                 .collect(),
             protect: args.protect.clone(),
+            claim_access: Some(args.claims.clone()),
         }
+    }
+
+    /// Returns the claims that the run may use, whichever project the user is in now.
+    pub fn claim_access(&self, run: &Summary) -> ClaimAccess {
+        let of_project = || ClaimAccess { project: run.project.clone(), ..ClaimAccess::default() };
+        self.claim_access.clone().unwrap_or_else(of_project)
     }
 
     /// Fails if a new link leads a path of `--allow-host-path` or `--image-map` out of the project.
@@ -230,6 +240,7 @@ pub fn rerun(
             .hint("use `tenon run` with the original files instead")
     })?;
     request.check_allowed_paths()?;
+    let mut access = request.claim_access(run);
     let StoredRequest { mut original, backend, kube, image_map, mut policy, protect, .. } = request;
     let inherited: Vec<PathBuf> = uncopied_directories(&original.submission).collect();
     let asked = parse_changes(args, &inherited)?;
@@ -250,9 +261,16 @@ pub fn rerun(
     if original.submission.delegated {
         copy_directories(&mut original.submission.run);
     }
+    let sources = asked.workspaces.iter().map(|(_, source)| source.as_str());
+    let asked_claims: Vec<String> = sources.filter_map(intake::claim).map(str::to_owned).collect();
     let (secrets, files) = find_secrets(&original.secrets, asked)?;
     let (parallel, flags) = (original.submission.parallel, original.submission.flags.clone());
-    let (claims, _held) = claim_directories(state_dir)?;
+    let named = asked_claims.iter().filter(|_| !original.submission.delegated);
+    for claim in named {
+        create_if_missing(state_dir, &run.namespace, claim, access.project.as_deref())?;
+        access.named.insert(format!("{}/{claim}", run.namespace));
+    }
+    let (claims, _held) = access.directories(state_dir)?;
     let claims =
         claims.keys().filter_map(|claim| claim.strip_prefix(&run.namespace)?.strip_prefix('/'));
     original.claims = claims.map(str::to_owned).collect();
@@ -284,6 +302,7 @@ pub fn rerun(
         output,
         quiet,
         workspace,
+        claims: access,
         ..defaults
     };
     let state_dir = state_dir.to_owned();

@@ -26,10 +26,6 @@ use crate::signals::Signals;
 /// Opens a shell in the environment of a step on an agent, or runs a command there. Returns the
 /// exit code of the shell or command.
 pub fn open(args: &ShellArgs, server: &str) -> Result<i32, Failure> {
-    if !args.file.is_empty() {
-        let message = "--file only works for runs of this machine; a cluster already has the Secrets of its runs";
-        return Err(Failure::new(Exit::Usage, message));
-    }
     with_cluster(server, async |remote| {
         let client = &remote.client;
         let run = find_run(client, &args.run).await?;

@@ -24,7 +24,6 @@ use tenon_task::shell::ShellRequest;
 pub use terminal::RawMode;
 
 use crate::args::ShellArgs;
-use crate::claims::claim_directories;
 use crate::codes;
 use crate::exit::{Exit, Failure};
 use crate::remote::runtime;
@@ -104,6 +103,8 @@ fn open_for_ended_run(
     let shown = store.objects(run.id)?.unwrap_or_default();
     crate::protect::check_bound_directories(&request.original.submission)?;
     let stored_backend = request.backend(state_dir, run.id)?;
+    let claim_access = request.claim_access(run);
+    claim_access.check(state_dir, &request.original.submission)?;
     let bound: Vec<_> =
         crate::protect::uncopied_directories(&request.original.submission).collect();
     if request.original.submission.has_separate_workspaces() {
@@ -116,7 +117,7 @@ fn open_for_ended_run(
     let past = past.map_err(|error| Failure::new(Exit::Internal, error))?;
     let selected = select_step(past.objects(), &tenon_common::shown::summary(run), args)?;
     let secrets = rerun::load_secrets(past.secrets(), &args.file, &bound)?;
-    let (claims, _held) = claim_directories(state_dir)?;
+    let (claims, _held) = claim_access.directories(state_dir)?;
     let name = &selected.task_run.metadata.name;
     let number = (selected.attempt, latest_placement(state_dir, run.id, name, selected.attempt));
     let told = past.attempt(selected.task_run, number, secrets, &claims).map_err(|why| {
