@@ -401,6 +401,70 @@ fn a_file_with_secrets_that_the_run_was_given_is_not_sent_with_its_directory() {
     assert!(list.contains("ci/run.yaml") && !list.contains("secret"), "{list}");
 }
 
+const LIST_SOURCE: &str = "{apiVersion: tekton.dev/v1, kind: Task, metadata: {name: t}, spec: {
+    workspaces: [{name: source}], steps: [{name: s, image: x, script: 'true'}]}}";
+
+#[test]
+fn an_upload_has_no_credentials_of_git_and_no_ignored_files() {
+    let fleet = Fleet::start(1);
+    let secret = "{apiVersion: v1, kind: Secret, metadata: {name: s}, stringData: {v: private}}";
+    for (name, text) in [
+        (".gitignore", ".env\ngenerated\n"),
+        (".tenonignore", "!generated\n"),
+        (".env", "private"),
+        ("generated", "needed"),
+        ("ci/secret.yaml", secret),
+    ] {
+        fleet.tenon.file(&format!("source/{name}"), text);
+    }
+    let shell = |script: &str| {
+        let mut shell = fleet.tenon.program("sh");
+        let output = shell.args(["-ec", script]).current_dir(fleet.tenon.dir()).output().unwrap();
+        assert!(output.status.success(), "{script}: {output:?}");
+    };
+    shell(
+        "for directory in source source/nested; do git init $directory
+         git -C $directory remote add origin https://me:private@example.test/app; done",
+    );
+    let check_upload = || {
+        fleet.ask(&["runs", "files", "latest", "source", "--to", "out"]).expect(0);
+        shell("test -z \"$(grep -r private out)\"; test -f out/generated");
+        shell("grep example.test out/nested/.git/config; rm -r out");
+    };
+
+    fleet.run(LIST_SOURCE, &["-w", "source=source"]).expect(0);
+    check_upload();
+    fleet.ask(&["runs", "rerun", "latest", "-w", "source=source"]).expect(0);
+    fleet.ask(&["runs", "wait"]).expect(0);
+    check_upload();
+}
+
+#[test]
+fn a_cluster_refuses_typed_options_for_other_secrets_and_images() {
+    let fleet = Fleet::start(1);
+    let config = "run = {image-map = 'missing', on-failure = 'shell'}\n\
+                  runs.rerun = {file = 'missing', secret = 'deploy=MISSING'}\n";
+    fleet.tenon.file("local.toml", config);
+    fleet.tenon.file("task.yaml", LIST_SOURCE);
+    let run = ["run", "-f", "task.yaml", "-w", "source=emptyDir"];
+    let rerun = ["runs", "rerun", "latest"];
+    for command in [&run[..], &rerun] {
+        fleet.ask(&[command, &["--config", "local.toml"]].concat()).expect(0);
+    }
+
+    for (command, option) in [
+        (&run[..], "--image-map=map"),
+        (&run, "--allow-image=other"),
+        (&run, "--backend=docker"),
+        (&["run", "--pipeline", "stored"], "--resolver-setting=git.default-revision=v2"),
+        (&rerun, "--secret=deploy=HOME"),
+        (&rerun, "--file=task.yaml"),
+    ] {
+        let error = fleet.ask(&[command, &[option]].concat()).expect(2).stderr;
+        assert!(error.contains("[invalid/cluster-option]"), "{option}: {error}");
+    }
+}
+
 /// A manifest that prints a password with the escaping of the shells and programs on this machine.
 const ESCAPED: &str = r#"
 apiVersion: v1

@@ -470,9 +470,6 @@ fn a_rerun_says_whose_files_it_takes_and_takes_others() {
         "{said}"
     );
     fleet.ask(&["runs", "wait"]).expect(5);
-    let output = fleet.ask(&[&rerun[..], &["--secret", "deploy=HOME"]].concat()).expect(0).stderr;
-    assert!(output.contains("warning: a cluster ignores --file and --secret"), "{output}");
-    fleet.ask(&["runs", "wait"]).expect(5);
     let wrong = fleet.ask(&[&rerun[..], &["-w", "sauce=source"]].concat()).expect(2).stderr;
     assert!(wrong.contains("no such workspace") && wrong.contains("source"), "{wrong}");
     let said = fleet.ask(&[&rerun[..], &["-w", "source=source"]].concat()).expect(0).stderr;

@@ -52,7 +52,7 @@ impl IgnoreRules {
     }
 
     /// Fails if an earlier answer may differ from that of Git.
-    pub(crate) fn check_complete(&self) -> io::Result<()> {
+    pub fn check_complete(&self) -> io::Result<()> {
         if self.budget.is_exceeded() {
             return Err(io::Error::other("Git's indexes and ignore files are too large"));
         }

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -72,6 +72,13 @@ fn replace_secrets(sources: Vec<Source>, secrets: Vec<Source>) -> Vec<Source> {
 /// Returns whether `source` names a synthetic file generated from `--secret` flags.
 pub fn is_secret_flag(source: &str) -> bool {
     source.starts_with(FLAG_PREFIX)
+}
+
+/// Returns the files with the values of a Secret. `location` is a path, or the name of a synthetic file.
+pub fn files_of_location(location: &str) -> Vec<PathBuf> {
+    let Some(flags) = location.strip_prefix(FLAG_PREFIX) else { return vec![location.into()] };
+    let args = SecretArgs { secret: flags.split(SEPARATOR).map(str::to_owned).collect() };
+    secret_files(&args).map(PathBuf::from).collect()
 }
 
 /// Recreates an earlier run's Secrets from its stored `--secret` flags and adds them to `sources`.

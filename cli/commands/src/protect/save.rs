@@ -23,7 +23,7 @@ use super::store::{ProtectionStore, create_private, io_failure, usable_limit};
 use super::workspaces::{Access, BoundDirectory, bind_workspace, bound_directories};
 use crate::args::{ProtectArgs, ProtectMode};
 use crate::exit::{Exit, Failure};
-use crate::remote::{CleanUpload, ignored_files};
+use crate::remote::{CleanUpload, SecretFiles, UploadRequest};
 use crate::run::RunSettings;
 use crate::signals::Signals;
 use crate::terminal;
@@ -90,7 +90,9 @@ pub async fn save_before(
         directories: directories.into_iter().map(|it| (it, Arc::default())).collect(),
         copied: copied.into_iter().map(|it| (it, Arc::default())).collect(),
         state_dir: settings.state_dir.clone(),
-        sent: submission.delegated.then(|| settings.secrets.values().map(PathBuf::from).collect()),
+        sent: submission
+            .delegated
+            .then(|| SecretFiles::from_locations(settings.secrets.values().cloned())),
         limits: limits.clone(),
         backend,
         cancel: Arc::default(),
@@ -169,7 +171,7 @@ pub(super) struct SaveJob {
     state_dir: PathBuf,
     /// The files with Secrets to leave out of workspace copies that are sent to a Kubernetes
     /// cluster. `None` if the copies stay on this machine.
-    sent: Option<Vec<PathBuf>>,
+    sent: Option<SecretFiles>,
     limits: ProtectArgs,
     backend: Arc<dyn Backend>,
     pub cancel: Arc<AtomicBool>,
@@ -253,16 +255,12 @@ impl SaveJob {
         bound: &BoundDirectory,
         progress: Arc<Progress>,
     ) -> Result<PathBuf, Failure> {
-        let stays = self.sent.as_ref().map(|secrets| ignored_files(&bound.path, secrets));
-        let stays = stays.transpose()?.unwrap_or_default();
-        let ignore = exclude_state_directory(stays, &self.state_dir, &bound.path);
-        let is_cancelled = || self.cancel.load(std::sync::atomic::Ordering::Relaxed);
-        let create =
-            || CleanUpload::create_blocking(&bound.name, &bound.path, &ignore, &is_cancelled);
-        let clean = bound.has_clean_copies.then(create).transpose()?;
+        let clean = self.clean_directory(bound)?;
+        let source = clean.as_ref().map_or(&bound.path, |clean| &clean.files);
         let options = Options {
             shared: self.sent.is_some(),
-            ignore: if clean.is_some() { Default::default() } else { ignore },
+            ignore: exclude_state_directory(Ignore::default(), &self.state_dir, source),
+            filter: clean.as_ref().map(|clean| clean.filter.clone()).unwrap_or_default(),
             progress,
             cancel: self.cancel.clone(),
             ..bound_directory_options()
@@ -284,6 +282,27 @@ impl SaveJob {
         let copy = copies.join(&bound.name);
         restore(saved.id, &copy, packs, None, &options)?;
         Ok(copy)
+    }
+
+    /// Returns the files to copy in place of a directory, or `None` if all of its files are copied.
+    fn clean_directory(&self, bound: &BoundDirectory) -> Result<Option<CleanUpload>, Failure> {
+        let is_cancelled = || self.cancel.load(std::sync::atomic::Ordering::Relaxed);
+        let state_dir = self.state_dir.canonicalize().unwrap_or_else(|_| self.state_dir.clone());
+        let Some(secrets) = &self.sent else {
+            let create =
+                || CleanUpload::create_local(&bound.name, &bound.path, &state_dir, &is_cancelled);
+            return bound.has_clean_copies.then(create).transpose();
+        };
+        let request = UploadRequest {
+            workspace: bound.name.clone(),
+            source: bound.path.clone(),
+            is_clean: bound.has_clean_copies,
+            secrets: secrets.clone(),
+            skipped: Some(state_dir),
+        };
+        let upload = CleanUpload::create_blocking(&request, &is_cancelled)?;
+        upload.report_secret_files(&bound.name);
+        Ok(Some(upload))
     }
 
     fn save(

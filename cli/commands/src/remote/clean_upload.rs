@@ -1,43 +1,57 @@
-//! Creates the clean copy that is uploaded in place of a directory (`tenon.dev/clean-copy`).
+//! Prepares a directory for an upload to a Tenon cluster or to Kubernetes.
 //!
-//! An agent could not create it from the directory alone. It lacks the user's ignore rules, and the
-//! repository of a linked worktree or a subdirectory.
+//! A directory with a repository is copied first, because `.git` can contain credentials and can
+//! depend on other directories. The same applies to a workspace with `tenon.dev/clean-copy`, for which
+//! an agent would lack the user's ignore rules.
 
 use std::io;
 use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
-use tenon_blobs::{Ignore, SearchCost};
+use tenon_blobs::Filter;
 use tenon_engine::declared_paths::CLEAN_COPY;
 use tenon_proto::control::v1::GetRunObjectsRequest;
 use tenon_worktree::{CleanCopy, Copier, CopyLimits, Scope};
 use tokio_util::sync::CancellationToken;
 
 use super::Remote;
+use super::upload_selection::{IGNORE_FILE, OmittedFiles, SecretFiles, Selection, select_files};
 use crate::exit::{Exit, Failure};
 use crate::pipelines_as_code::git_copy::create_temporary_directory;
 use crate::signals::Signals;
-use crate::terminal;
+use crate::{codes, terminal};
 
-/// A temporary clean copy.
+/// A directory that the user has bound to a workspace.
+pub struct UploadRequest {
+    pub workspace: String,
+    /// The absolute path of the directory, without links.
+    pub source: PathBuf,
+    /// Whether tasks get clean copies of the workspace.
+    pub is_clean: bool,
+    pub secrets: SecretFiles,
+    /// The absolute path of a further directory to leave out.
+    pub skipped: Option<PathBuf>,
+}
+
+/// The files that are saved in place of a directory.
 pub struct CleanUpload {
+    /// The original directory, or a temporary copy.
     pub files: PathBuf,
-    _directory: TempDir,
+    /// Selects the entries of `files`.
+    pub filter: Filter,
+    pub omitted: OmittedFiles,
+    _directory: Option<TempDir>,
 }
 
 impl CleanUpload {
-    /// Copies the directory of a workspace, except for the files in `ignore`.
     pub async fn create(
-        workspace: &str,
-        source: PathBuf,
-        ignore: Ignore,
+        request: UploadRequest,
         signals: &mut Signals,
     ) -> Result<CleanUpload, Failure> {
         let cancel = CancellationToken::new();
-        let workspace = workspace.to_owned();
         let token = cancel.clone();
         let mut work = tokio::task::spawn_blocking(move || {
-            CleanUpload::create_blocking(&workspace, &source, &ignore, &|| token.is_cancelled())
+            CleanUpload::create_blocking(&request, &|| token.is_cancelled())
         });
         let copied = tokio::select! {
             copied = &mut work => copied,
@@ -53,16 +67,54 @@ impl CleanUpload {
 
     /// Like [`CleanUpload::create`], on the current thread.
     pub fn create_blocking(
-        workspace: &str,
-        source: &Path,
-        ignore: &Ignore,
+        request: &UploadRequest,
         is_cancelled: &dyn Fn() -> bool,
     ) -> Result<CleanUpload, Failure> {
-        copy(source, ignore, is_cancelled).map_err(|error| {
-            let message = format!("cannot create a clean copy of workspace {workspace}: {error}");
-            Failure::new(Exit::Environment, message).code(tenon_task::codes::WORKSPACE_CLEAN_COPY)
-        })
+        let UploadRequest { workspace, source, is_clean, secrets, skipped } = request;
+        let selection = select_files(source, secrets, skipped.as_deref(), is_cancelled);
+        let Selection { included, has_repository, omitted } = selection.map_err(|error| {
+            let message = format!("-w {workspace}={}: {error}", source.display());
+            Failure::new(Exit::Usage, message).code(codes::UPLOAD_FILES)
+        })?;
+        if !has_repository && !is_clean {
+            let filter = Filter::new(move |entry| included.contains(entry.path));
+            return Ok(CleanUpload { files: source.clone(), filter, omitted, _directory: None });
+        }
+        let is_excluded = &mut |path: &Path, _: bool| !included.contains(path);
+        let copy = copy(source, *is_clean, is_excluded, is_cancelled).map_err(|error| {
+            copy_failure(workspace, &error).hint(format!(
+                "to upload the directory without a repository, list .git in {IGNORE_FILE}"
+            ))
+        })?;
+        Ok(CleanUpload { omitted, ..copy })
     }
+
+    /// Creates a clean copy that stays on this machine. It lacks the directory `skipped`.
+    pub fn create_local(
+        workspace: &str,
+        source: &Path,
+        skipped: &Path,
+        is_cancelled: &dyn Fn() -> bool,
+    ) -> Result<CleanUpload, Failure> {
+        let skipped = skipped.strip_prefix(source).ok();
+        copy(source, true, &mut |path, _| skipped == Some(path), is_cancelled)
+            .map_err(|error| copy_failure(workspace, &error))
+    }
+
+    /// Tells the user which files with Secrets are missing in the workspace.
+    pub fn report_secret_files(&self, workspace: &str) {
+        for file in &self.omitted.with_secrets {
+            terminal::note(&format!(
+                "workspace {workspace}: {} defines Secrets, so it is not sent with the other files",
+                file.display()
+            ));
+        }
+    }
+}
+
+fn copy_failure(workspace: &str, error: &io::Error) -> Failure {
+    let message = format!("cannot create a clean copy of workspace {workspace}: {error}");
+    Failure::new(Exit::Environment, message).code(tenon_task::codes::WORKSPACE_CLEAN_COPY)
 }
 
 /// Returns the workspaces that the annotations of an earlier run name.
@@ -77,21 +129,27 @@ pub async fn find_clean_copies(remote: &Remote, run: &str) -> Result<Vec<String>
 
 fn copy(
     source: &Path,
-    ignore: &Ignore,
+    is_clean: bool,
+    is_excluded: &mut dyn FnMut(&Path, bool) -> bool,
     is_cancelled: &dyn Fn() -> bool,
 ) -> io::Result<CleanUpload> {
     let directory = create_temporary_directory()?;
     let files = directory.path().canonicalize()?.join("files");
-    let mut cost = SearchCost::default();
-    let is_excluded = &mut |path: &Path, is_directory: bool| {
-        cost.check().is_err() || ignore.decide(path, is_directory, &mut cost) == Some(true)
-    };
     let request = CleanCopy { source, target: &files, scope: Scope::Machine, is_excluded };
-    let copied = request.create(Copier::new(CopyLimits::default(), is_cancelled))?;
-    cost.check().map_err(io::Error::other)?;
-    copied.mark_as_tracked(&files)?;
-    for warning in copied.warnings {
-        terminal::remark(&format!("warning: {}: {warning}", source.display()));
+    let copier = Copier::new(CopyLimits::default(), is_cancelled);
+    if is_clean {
+        let copied = request.create(copier)?;
+        copied.mark_as_tracked(&files)?;
+        for warning in copied.warnings {
+            terminal::remark(&format!("warning: {}: {warning}", source.display()));
+        }
+    } else {
+        request.create_with_selected_files(copier)?;
     }
-    Ok(CleanUpload { files, _directory: directory })
+    Ok(CleanUpload {
+        files,
+        filter: Filter::default(),
+        omitted: OmittedFiles::default(),
+        _directory: Some(directory),
+    })
 }

@@ -25,7 +25,7 @@ use super::clean_upload::find_clean_copies;
 use super::event_stream::EventStream;
 use super::find_run::find_run;
 use super::transfer::{TransferError, transfer};
-use super::{CONNECT_TIMEOUT, Remote, event_position, upload};
+use super::{CONNECT_TIMEOUT, Remote, SecretFiles, event_position, upload};
 use crate::args::{Output, RunsRerunArgs};
 use crate::exit::{Exit, Failure};
 use crate::inspect::print_output;
@@ -299,12 +299,6 @@ impl RunSource for ClusterRuns {
 
     fn rerun(&self, run: &Run, args: &RunsRerunArgs) -> Result<Exit, Failure> {
         let named = parse_changes(args, &[])?.workspaces;
-        if !args.file.is_empty() || !args.secrets.secret.is_empty() {
-            terminal::remark(
-                "warning: a cluster ignores --file and --secret, and uses its stored Secrets and \
-                 those of the original files; to use others, start a new run",
-            );
-        }
         self.print_workspace_origins(run, &named, args)?;
         let workspaces = self.ask(async {
             let mut signals = Signals::listen()?;
@@ -313,7 +307,8 @@ impl RunSource for ClusterRuns {
             } else {
                 find_clean_copies(&self.remote, &run.id).await?
             };
-            upload::upload_directories(&self.remote, &named, &clean, &[], args.quiet, &mut signals)
+            let (remote, secrets) = (&self.remote, &SecretFiles::Unknown);
+            upload::upload_directories(remote, &named, &clean, secrets, args.quiet, &mut signals)
                 .await
         })?;
         let sources = workspaces.into_iter();

@@ -15,6 +15,7 @@ mod submit_run;
 mod summary_events;
 mod transfer;
 mod upload;
+mod upload_selection;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +28,7 @@ use crate::codes;
 use crate::exit::{Exit, Failure};
 
 pub use access::{access, read_authorities, set_access};
-pub use clean_upload::CleanUpload;
+pub use clean_upload::{CleanUpload, UploadRequest};
 pub use cluster_runs::ClusterRuns;
 pub use connection_check::check_connections;
 pub use find_run::{find_run, is_run_id};
@@ -35,7 +36,7 @@ pub use names::{NameKind, PipelineName, Purpose, resolve_name, warn_about_unused
 pub use notice_output::NoticeOutput;
 pub use submit_run::submit_runs;
 pub use transfer::{TransferError, transfer};
-pub use upload::ignored_files;
+pub use upload_selection::SecretFiles;
 
 /// The name of the file that caches the most recently responsive coordinators, so that the next
 /// command tries them first.

@@ -3,7 +3,6 @@
 //!
 //! The runs belong to the cluster, and continue if this process ends.
 
-use std::path::PathBuf;
 use std::pin::Pin;
 
 use tenon_engine::cluster_run::CLUSTER;
@@ -18,7 +17,7 @@ use tenon_reporter::follow::{FollowResult, follow};
 use tokio::sync::oneshot;
 
 use super::event_stream::EventStream;
-use super::{Remote, upload};
+use super::{Remote, SecretFiles, upload};
 use crate::args::{Output, RunArgs};
 use crate::exit::{Exit, Failure};
 use crate::input::feature_flags;
@@ -26,7 +25,7 @@ use crate::references::omit_reported_errors;
 use crate::run::display::{EventFormatter, event_writer};
 use crate::run::next_commands::{NextCommands, upload_flags};
 use crate::run::prepare::{PreparedRequest, find_secrets};
-use crate::run::{RunSettings, watch, worktree};
+use crate::run::{RunSettings, watch};
 use crate::runs::reproduce_command;
 use crate::shell::find_shell_command;
 use crate::signals::{ShutdownMode, Signals};
@@ -56,7 +55,7 @@ pub async fn submit_runs(
     }
     let mut signals = Signals::listen()?;
     let secrets = requests.iter().flat_map(|it| find_secrets(&it.request).into_values());
-    let secrets: Vec<PathBuf> = secrets.map(PathBuf::from).collect();
+    let secrets = SecretFiles::from_locations(secrets);
     let workspaces = requests.first().map(|it| it.request.workspaces.as_slice());
     let workspaces = workspaces.unwrap_or_default();
     let clean: Vec<String> =
@@ -115,7 +114,7 @@ pub async fn submit_runs(
             }
             continue;
         }
-        let end = show_run(remote, settings, &run, &clean, &mut signals, &mut documents).await?;
+        let end = show_run(remote, settings, &run, &mut signals, &mut documents).await?;
         if exit == Exit::Success {
             exit = end;
         }
@@ -185,7 +184,6 @@ async fn show_run(
     remote: &Remote,
     settings: &RunSettings,
     run: &Run,
-    clean_copies: &[String],
     signals: &mut Signals,
     documents: &mut usize,
 ) -> Result<Exit, Failure> {
@@ -246,7 +244,7 @@ async fn show_run(
     }
     let ended = async {
         let run = remote.client.get_run(GetRunRequest { id: run.id.clone() }).await?;
-        print_end(remote, settings, &run, clean_copies, documents).await
+        print_end(remote, settings, &run, documents).await
     };
     tokio::select! {
         exit = ended => exit,
@@ -296,7 +294,6 @@ async fn print_end(
     remote: &Remote,
     settings: &RunSettings,
     run: &Run,
-    clean_copies: &[String],
     documents: &mut usize,
 ) -> Result<Exit, Failure> {
     let args = &settings.args;
@@ -325,9 +322,6 @@ async fn print_end(
             false => String::new(),
         };
         let shell = find_shell_command(&remote.client, &run.id, &place).await;
-        if shell.is_some() && clean_copies.is_empty() {
-            worktree::explain_missing_repository(&args.workspace, CLUSTER);
-        }
         let flags = upload_flags(&args.workspace) + &place;
         let reproduce = reproduce_command(run).map(|command| command + &place);
         NextCommands::new(exit, shell, &run.id, &flags).with_reproduction(reproduce).print();

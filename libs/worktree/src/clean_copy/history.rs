@@ -83,15 +83,30 @@ fn edit_config(config: &mut GitConfig, has_lfs_objects: bool) {
     if has_lfs {
         config.0.extend(LFS_SETTINGS.map(|(key, value)| (key.to_owned(), value.to_owned())));
     }
-    for (_, url) in config.0.iter_mut().filter(|(_, value)| value.starts_with("http")) {
-        // An address can contain a password or a token.
-        if let Some((scheme, rest)) = url.split_once("://")
-            && let Some(end) = rest.split('/').next().and_then(|authority| authority.rfind('@'))
-        {
-            *url = format!("{scheme}://{}", &rest[end + 1..]);
+    // The name of a remote can be a URL too.
+    config.0.retain(|(key, _)| !key.contains("://"));
+    for (_, value) in &mut config.0 {
+        if let Some(url) = remove_credentials(value) {
+            *value = url;
         }
     }
     config.0.splice(..0, INDEX_SETTINGS.map(|(key, value)| (key.to_owned(), value.to_owned())));
+}
+
+/// Returns a URL without its password or token, or `None` if the text is not a URL.
+fn remove_credentials(url: &str) -> Option<String> {
+    let (scheme, rest) = url.split_once("://")?;
+    let authority = rest.split('/').next().unwrap_or(rest);
+    // A password can contain a slash.
+    let login =
+        authority.rfind('@').or_else(|| rest.rfind('@').filter(|_| authority.contains(':')));
+    let address = login.map_or(rest, |end| &rest[end + 1..]);
+    let address = address.split('?').next().unwrap_or(address);
+    // SSH needs the user name. In other URLs, it can be a token.
+    match login.filter(|_| scheme.contains("ssh")).and_then(|end| rest[..end].split(':').next()) {
+        Some(user) => Some(format!("{scheme}://{user}@{address}")),
+        None => Some(format!("{scheme}://{address}")),
+    }
 }
 
 /// Hard links would be faster, but a step could then change the user's objects.
@@ -115,4 +130,23 @@ fn copy_objects(from: &Path, scope: &Scope, to: &Path, copier: &mut Copier<'_>) 
 
 fn has_name_prefix(path: &Path, prefix: &str) -> bool {
     path.file_name().is_some_and(|name| name.as_bytes().starts_with(prefix.as_bytes()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn urls_lose_their_credentials() {
+        for (url, expected) in [
+            ("https://me:secret@host/app", "https://host/app"),
+            ("HTTPS://secret@host:8443/app", "HTTPS://host:8443/app"),
+            ("https://me:sec/ret@host/app", "https://host/app"),
+            ("https://host/app?token=secret", "https://host/app"),
+            ("https://host/@team/app", "https://host/@team/app"),
+            ("ssh://git:secret@host/app", "ssh://git@host/app"),
+        ] {
+            assert_eq!(remove_credentials(url).as_deref(), Some(expected));
+        }
+    }
 }

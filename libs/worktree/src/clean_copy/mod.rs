@@ -65,7 +65,16 @@ impl CopiedFiles {
 }
 
 impl CleanCopy<'_> {
-    pub fn create(self, mut copier: Copier<'_>) -> io::Result<CopiedFiles> {
+    pub fn create(self, copier: Copier<'_>) -> io::Result<CopiedFiles> {
+        self.copy(copier, true)
+    }
+
+    /// Only cleans the repositories. `is_excluded` alone selects the other files and directories.
+    pub fn create_with_selected_files(self, copier: Copier<'_>) -> io::Result<()> {
+        self.copy(copier, false).map(drop)
+    }
+
+    fn copy(self, mut copier: Copier<'_>, is_like_clone: bool) -> io::Result<CopiedFiles> {
         let root = ConfinedDir::open_without_links(self.source)?;
         let listed = unless_missing(root.read(TRACKED_LIST, MAX_PATH_BYTES as u64))?;
         let limits = copier.walk_limits();
@@ -75,7 +84,8 @@ impl CleanCopy<'_> {
         let has_repository = rules.add_top_directory_with_files(self.source, tracked);
         copier.create_directory(self.target)?;
         let copied = CopiedFiles::default();
-        let mut walk = CopyWalk { request: self, copier, rules, has_repository, copied };
+        let mut walk =
+            CopyWalk { request: self, copier, rules, has_repository, is_like_clone, copied };
         root.walk(limits, &mut walk)?;
         walk.rules.check_complete()?;
         walk.copied.warnings.extend(walk.rules.has_unread_excludes().then_some(EXCLUDES_WARNING));
@@ -89,6 +99,8 @@ struct CopyWalk<'a, 'b> {
     rules: IgnoreRules,
     /// Whether the top directory belongs to a repository.
     has_repository: bool,
+    /// Whether the copy omits ignored files and empty directories.
+    is_like_clone: bool,
     copied: CopiedFiles,
 }
 
@@ -100,6 +112,9 @@ impl Visitor for CopyWalk<'_, '_> {
 
     /// The only empty directories of a clone are submodules that are not checked out.
     fn leave(&mut self, directory: &WalkEntry<'_>) -> io::Result<()> {
+        if !self.is_like_clone {
+            return Ok(());
+        }
         if self.rules.is_in_index(&self.request.source.join(directory.path)) {
             if self.is_local()
                 && self.request.target.join(directory.path).read_dir()?.next().is_none()
@@ -127,7 +142,7 @@ impl CopyWalk<'_, '_> {
             self.copy_repository(source.parent().unwrap_or(&source), &target)?;
             return Ok(Visit::Skip);
         }
-        if self.is_ignored(entry, &source) {
+        if self.is_like_clone && self.is_ignored(entry, &source) {
             return Ok(Visit::Skip);
         }
         if entry.metadata.is_dir() {
