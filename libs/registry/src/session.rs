@@ -157,6 +157,12 @@ impl RegistrySession {
         {
             return Err(unusable("the URL of the authentication server is not secure"));
         }
+        if !self.web().trusts(&realm) {
+            return Err(unusable(&format!(
+                "the authentication server {} uses no TLS and is not configured as insecure",
+                server_of(&realm)
+            )));
+        }
         let service = challenge.get("service").map(|service| ("service", service));
         let mut request = create_request(realm.clone(), "*/*", MAX_RESPONSE_SIZE, deadline);
         if let Some(RegistryCredentials::Identity(token)) = login {

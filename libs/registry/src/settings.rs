@@ -111,11 +111,27 @@ impl RegistrySettings {
             for directory in self.certificate_dirs.iter().rev() {
                 self.add_certificates(&directory.join(name), &mut tls);
             }
-            tls.skips_verification |= self.podman.is_insecure(&format!("{name}/{repository}"))
-                || self.docker.insecure_registries.iter().any(|entry| strip_scheme(entry) == name);
+            tls.skips_verification |= self.lists_as_insecure(name, repository);
         }
         tls.skips_verification |= self.is_in_insecure_network(url).await;
         tls
+    }
+
+    /// Returns whether the server of a URL is configured as insecure, by its name or its literal
+    /// address.
+    pub(crate) fn is_insecure_server(&self, url: &Url, repository: &str) -> bool {
+        let address = url.host_str().and_then(|host| host.trim_matches(['[', ']']).parse().ok());
+        let is_in_range = |ip: IpAddr| self.insecure_networks().any(|range| range.contains(&ip));
+        self.lists_as_insecure(&server_of(url), repository) || address.is_some_and(is_in_range)
+    }
+
+    fn lists_as_insecure(&self, server: &str, repository: &str) -> bool {
+        self.podman.is_insecure(&format!("{server}/{repository}"))
+            || self.docker.insecure_registries.iter().any(|entry| strip_scheme(entry) == server)
+    }
+
+    fn insecure_networks(&self) -> impl Iterator<Item = IpNet> {
+        self.docker.insecure_registries.iter().filter_map(|entry| entry.parse().ok())
     }
 
     fn add_certificates(&self, directory: &Path, tls: &mut TlsSettings) {
@@ -136,8 +152,7 @@ impl RegistrySettings {
 
     /// Returns whether the host of a URL has an address in one of Docker's insecure ranges.
     async fn is_in_insecure_network(&self, url: &Url) -> bool {
-        let entries = self.docker.insecure_registries.iter();
-        let networks: Vec<IpNet> = entries.filter_map(|entry| entry.parse().ok()).collect();
+        let networks: Vec<IpNet> = self.insecure_networks().collect();
         let Some(host) = url.host_str().filter(|_| !networks.is_empty()) else { return false };
         let is_insecure = |ip: IpAddr| networks.iter().any(|network| network.contains(&ip));
         let found = tokio::net::lookup_host((host.trim_matches(['[', ']']), 0)).await;
@@ -214,6 +229,35 @@ mod tests {
             let url = Url::parse(&format!("https://{host}/v2/")).unwrap();
             assert_eq!(settings.tls(&url, repository).await.skips_verification, expected, "{name}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_registry_can_only_refer_to_http_servers_that_are_local_or_insecure() {
+        let config = r#"{"insecure-registries": ["open.corp", "store.corp:9000", "10.1.0.0/16"]}"#;
+        let settings = settings(&[("user/docker/daemon.json", config)]);
+        let web = tenon_webclient::Client::new(&tenon_webclient::Options::default()).unwrap();
+        let image = Image::parse_name("localhost/app").unwrap();
+        let base = Url::parse("http://127.0.0.1:5000/v2/").unwrap();
+        let endpoint = crate::Endpoint::at(&web, &settings, base, &image).await;
+        for (url, expected) in [
+            ("https://other.corp/token", true),
+            ("http://localhost:5001/token", true),
+            ("http://store.corp:9000/blob", true),
+            ("http://10.1.2.3/token", true),
+            ("http://store.corp/blob", false),
+            ("http://10.2.2.3/token", false),
+        ] {
+            assert_eq!(endpoint.web.trusts(&Url::parse(url).unwrap()), expected, "{url}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_registry_at_a_private_address_needs_tls() {
+        let web = tenon_webclient::Client::new(&tenon_webclient::Options::default()).unwrap();
+        let image = Image::parse_name("10.2.2.3:5000/app").unwrap();
+        let (settings, now) = (RegistrySettings::default(), tokio::time::Instant::now());
+        let endpoint = crate::Endpoint::find(&web, &settings, &image, now).await.unwrap();
+        assert_eq!(endpoint.base.scheme(), "https");
     }
 
     #[tokio::test]

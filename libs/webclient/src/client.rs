@@ -51,7 +51,11 @@ pub struct Client {
     restricted: Option<RestrictedClient>,
     /// The host and port of a server with its own TLS settings, and the client for that server.
     special_server: Option<(String, Box<Client>)>,
+    /// Selects the `http` URLs to which redirects are followed. `None` adds no restriction.
+    http_filter: Option<UrlFilter>,
 }
+
+type UrlFilter = Arc<dyn Fn(&Url) -> bool + Send + Sync>;
 
 #[derive(Clone)]
 struct RestrictedClient {
@@ -79,7 +83,18 @@ impl Client {
         let others = Client::create(self.inside.clone(), tls.only_authorities());
         let client = Box::new(Client::create(self.inside.clone(), tls));
         let special_server = Some((server_of(server), client));
-        Client { special_server, ..others }
+        Client { special_server, http_filter: self.http_filter.clone(), ..others }
+    }
+
+    /// Makes the client refuse redirects to `http` URLs for which `filter` returns false.
+    #[must_use]
+    pub fn with_http_filter(self, filter: impl Fn(&Url) -> bool + Send + Sync + 'static) -> Client {
+        Client { http_filter: Some(Arc::new(filter)), ..self }
+    }
+
+    /// Returns whether a URL uses TLS, or passes the filter of [`Client::with_http_filter`].
+    pub fn trusts(&self, url: &Url) -> bool {
+        url.scheme() == "https" || self.http_filter.as_ref().is_none_or(|filter| filter(url))
     }
 
     fn create(inside: AllowedHosts, tls: TlsSettings) -> Client {
@@ -90,7 +105,7 @@ impl Client {
             RestrictedClient { client, resolver }
         });
         let unrestricted = lazy_client(tls, |builder| builder);
-        Client { inside, unrestricted, restricted, special_server: None }
+        Client { inside, unrestricted, restricted, special_server: None, http_filter: None }
     }
 
     /// Returns the internal hosts that this client may reach.
@@ -148,7 +163,14 @@ impl Client {
         for _ in 0..=MAX_REDIRECTS {
             let response = self.send_once(&prepared).await?;
             match prepared.next(&response, request.redirects)? {
-                Some(next) => prepared = next,
+                Some(next) if self.trusts(&next.url) => prepared = next,
+                Some(next) => {
+                    let why = format!(
+                        "to {}, which uses no TLS and is not configured as insecure",
+                        server_of(&next.url)
+                    );
+                    return Err(Error::Redirected { host: server_of(&prepared.url), why });
+                }
                 None => return Ok((response, prepared.url)),
             }
         }

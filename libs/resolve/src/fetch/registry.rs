@@ -84,10 +84,14 @@ pub(crate) async fn fetch(
     deadline: Instant,
 ) -> Result<ResolvedObject> {
     let image = &object.image;
-    let session =
-        RegistrySession::new(Endpoint::find(web, settings, image, deadline).await?, login);
-    let registry = Registry { image, session, deadline };
-    let (mut manifest, mut digest) = registry.manifest(image.version()).await?;
+    let endpoint = Endpoint::find(web, settings, image, deadline).await?;
+    let http_help = endpoint.http_help();
+    let registry = Registry { image, session: RegistrySession::new(endpoint, login), deadline };
+    let first = registry.manifest(image.version()).await;
+    let (mut manifest, mut digest) = first.map_err(|error| match http_help {
+        Some(help) if error.kind == ErrorKind::Unreachable => error.help(help),
+        _ => error,
+    })?;
     if !manifest.manifests.is_empty() {
         // Bundles are not executed. For every platform, select the same image as Tekton.
         let is_default = |it: &Platform| it.os == "linux" && it.architecture == "amd64";
