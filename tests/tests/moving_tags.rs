@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use serde_json::{Value, json};
+use tenon_tests::fleet::Fleet;
 use tenon_tests::{CommandOutput, Tenon};
 
 use crate::resolvers::bundles::digest;
@@ -13,6 +14,8 @@ use crate::resolvers::server::{Server, reply};
 const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 /// The value of [`Registry::latest`] with which the registry is overloaded.
 const OUTAGE: usize = 0;
+/// The value of [`Registry::latest`] with which a proxy blocks the registry.
+const BLOCKED: usize = usize::MAX;
 
 /// A registry with two images that print `v1` and `v2`.
 struct Registry {
@@ -57,6 +60,7 @@ impl Registry {
             let name = request.path.rsplit('/').next().unwrap();
             let body = match (version.load(Ordering::SeqCst), name) {
                 (OUTAGE, _) => return reply(503, "{}"),
+                (BLOCKED, _) => return reply(403, "<html>Blocked</html>"),
                 (_, "") => return reply(200, "{}"),
                 (version, "latest") => &manifests[version - 1],
                 _ => match blobs.iter().find(|(digest, _)| digest == name) {
@@ -89,6 +93,11 @@ impl Drop for Registry {
         let names = [self.image(), self.pinned(1), self.pinned(2)];
         let _ = Command::new("docker").arg("rmi").args(names).output();
     }
+}
+
+fn docker(args: &[&str]) {
+    let output = Command::new("docker").args(args).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
 }
 
 fn run(tenon: &Tenon, step: &Value, annotations: &Value, args: &[&str]) -> CommandOutput {
@@ -130,9 +139,37 @@ fn check_that_latest_is_followed(tenon: &Tenon) -> Registry {
 fn on_docker_a_pulled_latest_follows_its_registry_until_the_owner_moves_the_tag() {
     let tenon = Tenon::docker();
     let registry = check_that_latest_is_followed(&tenon);
-    let tag = Command::new("docker").args(["tag", &registry.pinned(1), &registry.image()]).status();
-    assert!(tag.unwrap().success());
-    assert_eq!(run_image(&tenon, &registry.image(), "").log(), ["v1"]);
+    docker(&["tag", "busybox", &registry.image()]);
+    let step = json!({"image": registry.image(), "script": "echo own"});
+    assert_eq!(run(&tenon, &step, &json!({}), &[]).log(), ["own"]);
+}
+
+#[test]
+fn a_latest_that_docker_has_pulled_follows_its_registry_on_both_backends() {
+    let tenon = Tenon::docker();
+    let registry = Registry::start(&tenon);
+    docker(&["pull", "--quiet", &registry.image()]);
+    registry.publish(2);
+    for backend in ["containers", "docker"] {
+        let step = json!({"image": registry.image()});
+        assert_eq!(run(&tenon, &step, &json!({}), &["--backend", backend]).log(), ["v2"]);
+    }
+}
+
+#[test]
+fn an_agent_does_not_use_its_copy_of_latest_without_an_answer_of_the_registry() {
+    let fleet = Fleet::start_on(Tenon::docker(), 1, &[]);
+    let registry = Registry::start(&fleet.tenon);
+    let run_with = |policy: &str| {
+        let spec = json!({"steps": [{"image": registry.image(), "imagePullPolicy": policy}]});
+        let metadata = json!({"name": "t"});
+        let task = json!({"apiVersion": "tekton.dev/v1", "kind": "Task", "metadata": metadata, "spec": spec});
+        fleet.run(&task.to_string(), &[])
+    };
+    assert_eq!(run_with("").expect(0).log(), ["v1"]);
+    registry.publish(BLOCKED);
+    assert_eq!(find_event(&run_with(""), "task-end")["reason"], "infra/image-pull");
+    assert_eq!(run_with("IfNotPresent").expect(0).log(), ["v1"]);
 }
 
 #[test]
@@ -150,7 +187,7 @@ fn both_backends_share_the_cached_result_of_an_image_until_it_changes() {
         find_event(&output, "task-end")["cache"]["status"].clone()
     };
     assert_eq!(cache_status("docker"), "stored");
-    // This backend copies the image from Docker, and so does not know its digest.
+    // This backend copies the image from Docker.
     assert_eq!(cache_status("containers"), "hit");
     registry.publish(2);
     assert_eq!(cache_status("docker"), "stored");

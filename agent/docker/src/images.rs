@@ -1,6 +1,7 @@
 //! Finds and pulls the images that Tasks refer to.
 
 mod inspection;
+mod refresh;
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -13,24 +14,25 @@ use futures_util::StreamExt as _;
 use serde::{Deserialize, Serialize};
 use tenon_backoff::Backoff;
 use tenon_images::credentials::Credentials;
-use tenon_images::{PullRecords, REFRESH_TIMEOUT, outdated_warning};
+use tenon_images::{PullRecords, REFRESH_TIMEOUT};
 use tenon_task::ImageMap;
 use tenon_task::backend::{BackendOptions, Sink};
 use tenon_task::clock::now_ms;
 use tenon_task::failure::Failure;
 use tenon_task::housekeeping::images::ImageUsage;
-use tenon_task::image_check::ImageUnavailable;
+use tenon_task::image_check::{ImageUnavailable, check_policy};
 use tenon_task::image_failure::{ImageError, PullCause};
 use tenon_task::image_map::has_tag;
 use tenon_task::image_resolution::{ImageIdentity, ImageRequest, ImageSource};
 use tenon_task::pod::PullPolicy;
 use tenon_tekton::pod::NATIVE_IMAGE;
+use tokio::sync::OnceCell;
 
 use super::{error, native, registry};
 use crate::error::DockerFailure as _;
 
-/// The time in which a registry must respond to a pull. A refresh is also given up if it makes no
-/// progress for this time.
+/// The time in which a registry must respond to a pull. An optional pull is also given up if it
+/// makes no progress for this time.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The advice for a full disk.
 const DISK_FULL_HELP: &str = "; free some space, for example with `docker system prune`";
@@ -94,6 +96,8 @@ pub struct Images {
     /// The last-use time of each image.
     used: Mutex<ImageUsage>,
     pulls: PullRecords,
+    is_agent: bool,
+    is_podman: OnceCell<bool>,
 }
 
 impl ImageSource for Images {
@@ -123,6 +127,8 @@ impl Images {
             owner: options.owner.name(),
             used: Mutex::new(ImageUsage::open(&options.data_dir)),
             pulls: PullRecords::new(&options.data_dir),
+            is_agent: options.owner.is_agent(),
+            is_podman: OnceCell::new(),
         }
     }
 
@@ -148,7 +154,8 @@ impl Images {
         pull_configs: &[Vec<u8>],
         sink: &dyn Sink,
     ) -> Result<(), ImageUnavailable> {
-        let request = ImageRequest { name, policy: PullPolicy::IfNotPresent, pull_configs, sink };
+        let request =
+            ImageRequest { name, policy: check_policy(self.is_agent), pull_configs, sink };
         self.resolve(request).await.map(drop).or_else(ImageError::into_availability)
     }
 
@@ -163,20 +170,16 @@ impl Images {
                 "invalid image name {reference:?}; use the form [REGISTRY/]NAME[:TAG][@DIGEST]"
             )));
         }
-        let pull = Pull { reference, pull_configs, sink, is_refresh: false };
+        let pull = Pull { reference, pull_configs, sink, is_optional: false };
         if let Some(image) = self.inspect(reference).await? {
-            let allows = |configs: &[Vec<u8>]| {
-                self.pulls.allows(reference, &image.id, &image.names, configs).map_err(store_error)
-            };
-            if policy != PullPolicy::Always {
-                if allows(pull_configs)? {
-                    if policy == PullPolicy::Refresh {
-                        return self.refresh(image, pull).await;
-                    }
-                    return Ok(image);
+            let allows = || self.pulls.allows(reference, &image.id, &image.names, pull_configs);
+            if policy == PullPolicy::Always {
+                self.keep_public(&image, pull)?;
+            } else if allows().map_err(store_error)? {
+                if policy == PullPolicy::Refresh {
+                    return self.refresh(image, pull).await;
                 }
-            } else if !pull_configs.is_empty() && allows(&[])? {
-                self.pulls.record_public(&image.id).map_err(store_error)?;
+                return Ok(image);
             }
         }
         if policy == PullPolicy::Never {
@@ -185,24 +188,6 @@ impl Images {
             )));
         }
         self.pull_and_record(pull).await
-    }
-
-    /// Pulls the current version of the image `local`, if this agent has pulled `local` by its tag.
-    /// If the pull fails, returns `local` and warns.
-    async fn refresh(&self, local: Image, pull: Pull<'_>) -> Result<Image, ImageError> {
-        let reference = pull.reference;
-        let is_pulled = self.pulls.is_last_pull(reference, &local.id).map_err(store_error)?;
-        if !is_pulled || reference.contains('@') {
-            return Ok(local);
-        }
-        match self.pull_and_record(Pull { is_refresh: true, ..pull }).await {
-            Err(ImageError::Pull { message, .. }) => {
-                let cause = message.strip_prefix(&pull.error_prefix()).unwrap_or(&message);
-                pull.sink.note(&format!("warning: {}", outdated_warning(reference, cause))).await;
-                Ok(local)
-            }
-            result => result,
-        }
     }
 
     /// Pulls an image, and records which credentials the registry has accepted.
@@ -296,12 +281,12 @@ impl Images {
         pull: Pull<'_>,
         is_abandoned: &mut bool,
     ) -> Result<Option<Credentials>, ImageError> {
-        let Pull { reference, pull_configs, sink, is_refresh } = pull;
+        let Pull { reference, pull_configs, sink, is_optional } = pull;
         let found = registry::find_credentials(reference, pull_configs).await;
         let notes: Vec<String> = found.failures.iter().map(ToString::to_string).collect();
         let mut all = found.credentials.into_iter().map(Some);
         let mut credentials = all.next().flatten();
-        let max_retries = if is_refresh { 0 } else { MAX_PULL_RETRIES };
+        let max_retries = if is_optional { 0 } else { MAX_PULL_RETRIES };
         let mut pauses = (0..max_retries).map(|retries| PULL_BACKOFF.delay(retries));
         let mut errors: Vec<String> = Vec::new();
         loop {
@@ -342,7 +327,7 @@ impl Images {
         pull: Pull<'_>,
         credentials: Option<Credentials>,
     ) -> Result<(), PullInterruption> {
-        let Pull { reference, sink, is_refresh, .. } = pull;
+        let Pull { reference, sink, is_optional, .. } = pull;
         let what = format!("pulling {reference}");
         sink.progress(&what, 0, 0);
         // Without a tag, the daemon would pull all tags.
@@ -356,7 +341,7 @@ impl Images {
         let mut progress = self.docker.create_image(Some(options), None, credentials);
         let mut layers: HashMap<String, (u64, u64)> = HashMap::new();
         // The daemon sends its first message when it has received the manifest.
-        let mut timeout = if is_refresh { REFRESH_TIMEOUT } else { RESPONSE_TIMEOUT };
+        let mut timeout = if is_optional { REFRESH_TIMEOUT } else { RESPONSE_TIMEOUT };
         loop {
             let next = tokio::time::timeout(timeout, progress.next()).await;
             let Some(info) = next.map_err(|_| PullInterruption::Silence(timeout))? else {
@@ -364,7 +349,7 @@ impl Images {
             };
             let info = info.map_err(PullInterruption::Daemon)?;
             // The daemon is silent while a pull waits for the downloads of other images.
-            timeout = if is_refresh { RESPONSE_TIMEOUT } else { Duration::MAX };
+            timeout = if is_optional { RESPONSE_TIMEOUT } else { Duration::MAX };
             let (Some(layer), Some(detail)) = (info.id, info.progress_detail) else {
                 continue;
             };
@@ -387,8 +372,8 @@ struct Pull<'a> {
     reference: &'a str,
     pull_configs: &'a [Vec<u8>],
     sink: &'a dyn Sink,
-    /// Whether the machine has a usable copy, so that the pull is given up early.
-    is_refresh: bool,
+    /// Whether the task can do without the pull, so that the pull is given up early.
+    is_optional: bool,
 }
 
 impl Pull<'_> {
@@ -401,7 +386,8 @@ impl Pull<'_> {
     fn error(&self, mut errors: Vec<String>, notes: &[String]) -> ImageError {
         errors.dedup();
         // A credential helper that has failed might have had the right credentials.
-        let rejection = if notes.is_empty() { PullCause::Image } else { PullCause::Other };
+        let rejection =
+            if notes.is_empty() { PullCause::Image } else { PullCause::CredentialHelper };
         let mut causes =
             errors.iter().map(|text| PullCause::of_engine_message(self.reference, text));
         let cause = causes.rfind(|cause| *cause != PullCause::Image).unwrap_or(rejection);
@@ -411,7 +397,7 @@ impl Pull<'_> {
         message += match cause {
             _ if has_unknown_ca => UNKNOWN_CA_HELP,
             PullCause::DiskFull => DISK_FULL_HELP,
-            PullCause::Temporary | PullCause::Other if !self.is_refresh => REGISTRY_HELP,
+            PullCause::Temporary | PullCause::Other if !self.is_optional => REGISTRY_HELP,
             _ => "",
         };
         ImageError::Pull { cause, message }

@@ -17,7 +17,7 @@ use crate::blocking::run_blocking;
 use crate::digest::Digest;
 use crate::name::ImageName;
 use crate::progress::ProgressTracker;
-use crate::{Error, ErrorKind, Image, ImageStore, Phase, Progress, Result, short_name};
+use crate::{Error, ErrorKind, Image, ImageStore, Origin, Phase, Progress, Result, short_name};
 
 /// The timeout for asking a container engine whether it has an image.
 const INSPECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -80,6 +80,16 @@ impl Engine {
             .with_help(format!("`{self} images` shows the images that {self} has")))
     }
 
+    /// Returns where an image came from. If the engine does not say, the image counts as its own.
+    async fn find_origin(self, name: &str, id: &str) -> Origin {
+        let mut inspect = self.command(&["image", "inspect", "--", id]);
+        let output = timeout(INSPECT_TIMEOUT, inspect.output()).await.ok().and_then(Result::ok);
+        let found = output.and_then(|output| serde_json::from_slice(&output.stdout).ok());
+        let found: serde_json::Value = found.unwrap_or_default();
+        // The program `docker` can be Podman, which is the only one with this key.
+        Origin::of(name, &found[0], found[0].get("ManifestType").is_some())
+    }
+
     /// Converts the error about an invalid export to an error of the machine. For example, Docker's
     /// containerd store omits a layer that another image has brought in another compression.
     fn blame_for_invalid_archive(self, error: Error) -> Error {
@@ -125,22 +135,35 @@ impl ImageStore {
         progress: &(dyn Fn(Progress) + Send + Sync),
     ) -> Result<Image> {
         let tracker = ProgressTracker::default();
-        let image = tracker.report(progress, self.import_from(engine, reference, &tracker)).await;
-        image.map_err(|error| {
+        let import = async {
+            let (image, _) = self.import_from(engine, reference, &tracker).await?;
+            self.name_copy(image, reference, None).await
+        };
+        tracker.report(progress, import).await.map_err(|error| {
             error.context(format!("cannot copy the image {reference:?} from {engine}"))
         })
     }
 
-    /// Copies an image from the first configured engine that has it for this platform.
+    /// Copies an image from the first configured engine that has it for this platform. Without
+    /// `pull_configs`, no registry is asked about the image.
     pub(crate) async fn import_from_any_engine(
         &self,
         reference: &str,
+        pull_configs: Option<&[Vec<u8>]>,
         tracker: &ProgressTracker,
     ) -> Result<Option<Image>> {
         let mut first_error = None;
         for engine in &self.options().engines {
             match self.import_from(*engine, reference, tracker).await {
-                Ok(image) => return Ok(Some(image)),
+                Ok((image, id)) => {
+                    let origin = if is_latest(reference) {
+                        engine.find_origin(reference, &id.to_string()).await
+                    } else {
+                        Origin::Machine
+                    };
+                    let manifest = self.confirm_origin(&image, origin, pull_configs).await?;
+                    return self.name_copy(image, reference, manifest).await.map(Some);
+                }
                 Err(error) if matches!(error.kind, ErrorKind::NotFound | ErrorKind::Platform) => {}
                 Err(error) => {
                     first_error
@@ -151,14 +174,49 @@ impl ImageStore {
         first_error.map_or(Ok(None), Err)
     }
 
+    /// Returns the digest of a copied image in its registry, or `None` if it did not come from there.
+    async fn confirm_origin(
+        &self,
+        image: &Image,
+        origin: Origin,
+        pull_configs: Option<&[Vec<u8>]>,
+    ) -> Result<Option<Digest>> {
+        let pinned = match (origin, pull_configs) {
+            (Origin::Registry(pinned), _) => ImageName::parse(&pinned)?,
+            (Origin::Unknown(pinned), Some(pull_configs)) => {
+                let (pinned, tracker) = (ImageName::parse(&pinned)?, ProgressTracker::default());
+                self.keep_public(image, pull_configs)?;
+                // The store already has all layers.
+                if self.pull_quickly(&pinned, pull_configs, &tracker).await.is_err() {
+                    return Ok(None);
+                }
+                pinned
+            }
+            _ => return Ok(None),
+        };
+        Ok(pinned.0.digest.as_deref().and_then(Digest::parse))
+    }
+
+    /// Gives a copied image its name, unless `reference` is an ID.
+    async fn name_copy(
+        &self,
+        image: Image,
+        reference: &str,
+        manifest: Option<Digest>,
+    ) -> Result<Image> {
+        let Some(name) = parse_unless_id(reference)? else { return Ok(image) };
+        let manifest = manifest.or_else(|| Digest::parse(name.0.digest.as_deref()?));
+        self.assign_name(image, &name, manifest).await
+    }
+
+    /// Returns the copy of an image, which has no name yet, and the engine's ID for it.
     async fn import_from(
         &self,
         engine: Engine,
         reference: &str,
         tracker: &ProgressTracker,
-    ) -> Result<Image> {
-        let is_id = Digest::parse(reference).is_some();
-        let name = if is_id { None } else { Some(ImageName::parse(reference)?) };
+    ) -> Result<(Image, Digest)> {
+        let name = parse_unless_id(reference)?;
         let full_name = name.as_ref().map_or(reference.to_owned(), ImageName::full);
         // Podman finds locally built images only by their short name.
         let id = engine.find_id(short_name(&full_name)).await?;
@@ -179,8 +237,18 @@ impl ImageStore {
                     .ok_or_else(|| Error::invalid("the exported archive contains no image"))?
             }
         };
-        let Some(name) = name else { return Ok(image) };
-        let manifest = name.0.digest.as_deref().and_then(Digest::parse);
-        self.assign_name(image, &name, manifest).await
+        Ok((image, id))
     }
+}
+
+fn parse_unless_id(reference: &str) -> Result<Option<ImageName>> {
+    if Digest::parse(reference).is_some() {
+        Ok(None)
+    } else {
+        ImageName::parse(reference).map(Some)
+    }
+}
+
+fn is_latest(reference: &str) -> bool {
+    ImageName::parse(reference).is_ok_and(|name| name.0.version() == "latest")
 }

@@ -26,6 +26,8 @@ pub enum ErrorKind {
     NotPresent,
     /// The registry requires other credentials.
     Denied,
+    /// A proxy or a setting of the machine keeps requests from reaching the registry.
+    Blocked,
     /// The registry is unreachable or overloaded. A later pull can succeed.
     Unavailable,
     /// The image was built for another operating system or processor architecture.
@@ -103,7 +105,7 @@ impl Error {
             ErrorKind::InvalidName => codes::IMAGE_INVALID_NAME,
             ErrorKind::NotFound => codes::IMAGE_NOT_FOUND,
             ErrorKind::NotPresent => codes::IMAGE_NOT_PRESENT,
-            ErrorKind::Denied => codes::IMAGE_DENIED,
+            ErrorKind::Denied | ErrorKind::Blocked => codes::IMAGE_DENIED,
             ErrorKind::Unavailable => codes::IMAGE_UNAVAILABLE,
             ErrorKind::Platform => codes::IMAGE_PLATFORM,
             ErrorKind::Invalid => codes::IMAGE_INVALID,

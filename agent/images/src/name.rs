@@ -42,7 +42,8 @@ impl ImageName {
         format!("{}@{digest}", self.repository())
     }
 
-    fn repository(&self) -> String {
+    /// Returns the full name without the tag and the digest.
+    pub(crate) fn repository(&self) -> String {
         let registry = if self.is_on_docker_hub() { DOCKER_HUB } else { &self.0.registry };
         format!("{registry}/{}", self.0.repository)
     }

@@ -58,6 +58,35 @@ async fn the_target_of_a_redirect_gets_an_anonymous_token() {
 }
 
 #[tokio::test]
+async fn neither_a_redirect_nor_a_challenge_leads_to_another_host_without_tls() {
+    for (status, header, value) in [
+        (307, "location", "http://store.invalid/manifest"),
+        (401, "www-authenticate", "Bearer realm=\"http://auth.invalid/token\""),
+    ] {
+        let server = Server::start(&TestImage::with_file(""), move |_, _| {
+            Response::new(status, "").header(header, value)
+        });
+        let error = TestStore::new().pull(&server.image()).await.unwrap_err();
+        assert!(error.message.contains("is not configured as insecure"), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn a_refresh_needs_the_registry_only_for_an_image_that_came_from_it() {
+    let (test, image) = (TestStore::new(), TestImage::with_file(""));
+    let server = Server::start(&image, |request, response| {
+        let is_repeated = request.path.contains("/manifests/") && request.repetition > 0;
+        if is_repeated { Response::new(503, "") } else { response }
+    });
+    let name = server.image();
+    let refresh = || test.store.ensure(&name, PullPolicy::Refresh, &[], &|_| {});
+    refresh().await.unwrap();
+    assert_eq!(refresh().await.unwrap_err().kind, ErrorKind::Unavailable);
+    test.load(&image.docker_archive(&name)).await.unwrap();
+    refresh().await.unwrap();
+}
+
+#[tokio::test]
 async fn the_error_explains_why_the_credentials_were_rejected() {
     let server = Server::start(&TestImage::with_file(""), |request, _| {
         let reason = if authorization(request).is_empty() { "anonymous" } else { "token expired" };
@@ -85,11 +114,16 @@ async fn a_public_image_is_pulled_with_a_warning_if_the_login_is_rejected() {
 
 #[tokio::test]
 async fn only_a_missing_image_is_reported_as_not_found() {
-    for (status, kind) in
-        [(404, ErrorKind::NotFound), (412, ErrorKind::Denied), (400, ErrorKind::Invalid)]
-    {
+    for (status, body, kind) in [
+        (404, "", ErrorKind::NotFound),
+        (412, "", ErrorKind::Denied),
+        (400, "", ErrorKind::Invalid),
+        (403, r#"{"errors": [{"message": "denied"}]}"#, ErrorKind::Denied),
+        (403, "<html>Blocked</html>", ErrorKind::Blocked),
+        (200, "<html>Please sign in</html>", ErrorKind::Blocked),
+    ] {
         let server =
-            Server::start(&TestImage::with_file(""), move |_, _| Response::new(status, ""));
+            Server::start(&TestImage::with_file(""), move |_, _| Response::new(status, body));
         assert_eq!(TestStore::new().pull(&server.image()).await.unwrap_err().kind, kind);
     }
 }
@@ -129,6 +163,6 @@ async fn a_mirror_of_podman_serves_the_images_of_a_blocked_registry() {
     assert_eq!(test.pull(&origin.image()).await.unwrap().name, origin.image());
     assert_eq!(mirror.requests("")[0].path, "/v2/cache/app/manifests/1");
     let error = test.pull(&format!("{from}/app:2")).await.unwrap_err();
-    assert!(error.kind == ErrorKind::Denied && error.message.contains("also failed"), "{error}");
+    assert!(error.kind == ErrorKind::Blocked && error.message.contains("also failed"), "{error}");
     assert!(origin.requests("").is_empty());
 }

@@ -7,6 +7,7 @@ use futures_util::future::BoxFuture;
 use tenon_proto::agent::v1::report;
 
 use crate::backend::{Backend, Sink};
+use crate::pod::PullPolicy;
 use crate::record::PendingMark;
 
 /// The timeout for the first bytes of an image. Behind a firewall that drops packets, a pull and
@@ -17,9 +18,19 @@ const FIRST_BYTES_TIMEOUT: Duration = Duration::from_secs(15);
 pub type ProgressCallback<'a> = &'a (dyn Fn(&str, u64, u64) + Send + Sync);
 
 /// The reason why an image cannot be fetched.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct ImageUnavailable(pub String);
+#[derive(Debug)]
+pub enum ImageUnavailable {
+    /// The registry does not respond, is blocked, or limits its rate. The text has the details.
+    Unreachable(String),
+    /// The name is wrong, or the registry has refused access.
+    Refused,
+}
+
+/// Returns the policy for checking an image with the tag `latest`. An agent needs the registry even
+/// if it has a copy.
+pub fn check_policy(is_agent: bool) -> PullPolicy {
+    if is_agent { PullPolicy::Refresh } else { PullPolicy::IfNotPresent }
+}
 
 /// Fetches an image unless the backend already has it. `pull_configs` contains the credentials for
 /// registries, in the format of Docker's `config.json`.
@@ -34,7 +45,7 @@ pub async fn check_image(
     match tokio::time::timeout(FIRST_BYTES_TIMEOUT, &mut fetch).await {
         Ok(result) => result,
         Err(_) if sink.has_received_bytes.load(Ordering::Relaxed) => fetch.await,
-        Err(_) => Err(ImageUnavailable(format!(
+        Err(_) => Err(ImageUnavailable::Unreachable(format!(
             "failed to pull image {image:?}: its registry sent no data for {} s",
             FIRST_BYTES_TIMEOUT.as_secs()
         ))),

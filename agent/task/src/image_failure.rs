@@ -55,7 +55,10 @@ const ENGINE_SIGNS: &[(PullCause, &[&str])] = &[
             "content digest",
             "content descriptor",
             "proxy authentication",
-            "/v2/\": forbidden",
+            "failed to do request",
+            "pinging container registry",
+            "http 403 response body",
+            "http 451 response body",
         ],
     ),
     (
@@ -96,6 +99,8 @@ pub enum PullCause {
     Image,
     /// The registry is overloaded or has timed out, so that an immediate retry can succeed.
     Temporary,
+    /// The registry has refused access, and a credential helper of the machine has failed.
+    CredentialHelper,
     /// The disk with the images is full.
     DiskFull,
     /// The machine's image store is broken.
@@ -116,7 +121,7 @@ impl PullCause {
             | ErrorKind::Invalid
             | ErrorKind::TooLarge => PullCause::Image,
             ErrorKind::Unavailable if has_wrong_host(reference, &error.message) => PullCause::Image,
-            ErrorKind::Unavailable => PullCause::Other,
+            ErrorKind::Unavailable | ErrorKind::Blocked => PullCause::Other,
             ErrorKind::DiskFull => PullCause::DiskFull,
             ErrorKind::InUse
             | ErrorKind::UserNamespace
@@ -131,6 +136,12 @@ impl PullCause {
             return PullCause::Image;
         }
         let text = without_names(reference, message);
+        // A proxy's refusal of a tunnel follows the quoted URL. Docker Hub itself refuses with 401.
+        if message.contains("\": Forbidden")
+            || text.contains("403 forbidden") && full_name(reference).starts_with("docker.io/")
+        {
+            return PullCause::Other;
+        }
         let words = text.split([' ', ':', ',', '(', ')']).filter(|word| word.len() == 3);
         let by_status =
             words.filter_map(|word| word.parse().ok()).find_map(|status| match status {
@@ -147,11 +158,19 @@ impl PullCause {
         }
     }
 
+    /// Returns whether the pull has not shown which image the registry has, although the task and
+    /// the machine's image store are in order.
+    pub fn is_inconclusive(self) -> bool {
+        matches!(self, PullCause::Temporary | PullCause::CredentialHelper | PullCause::Other)
+    }
+
     /// Returns the code of the infrastructure failure, or `None` if the task is at fault.
     fn infra_code(self) -> Option<&'static str> {
         match self {
             PullCause::Image => None,
-            PullCause::Temporary | PullCause::Other => Some(codes::INFRA_IMAGE_PULL),
+            PullCause::Temporary | PullCause::CredentialHelper | PullCause::Other => {
+                Some(codes::INFRA_IMAGE_PULL)
+            }
             PullCause::DiskFull => Some(codes::INFRA_DISK_FULL),
             PullCause::Store => Some(codes::INFRA_IMAGE_STORE),
         }
@@ -236,7 +255,12 @@ impl ImageError {
         match self {
             ImageError::Pull { cause: PullCause::DiskFull | PullCause::Store, .. }
             | ImageError::Backend(_) => Ok(()),
-            ImageError::Pull { message, .. } => Err(ImageUnavailable(message)),
+            ImageError::Pull { cause: PullCause::Image | PullCause::CredentialHelper, .. } => {
+                Err(ImageUnavailable::Refused)
+            }
+            ImageError::Pull { cause: PullCause::Temporary | PullCause::Other, message } => {
+                Err(ImageUnavailable::Unreachable(message))
+            }
         }
     }
 }
@@ -280,6 +304,10 @@ mod tests {
             (PULL, APP, "connection refused"),
             (PULL, APP, "Get \"https://r.test/v2/\": Proxy Authentication Required"),
             (PULL, APP, "Get \"https://r.test/v2/\": Forbidden"),
+            (PULL, APP, "failed to do request: Head \"https://r.test/v2/app/x\": Forbidden"),
+            (PULL, APP, "error parsing HTTP 403 response body: invalid character '<'"),
+            (PULL, "alpine", "unexpected status from HEAD request: 403 Forbidden"),
+            (FAILED, APP, "unexpected status from GET request: 403 Forbidden"),
             (PULL, APP, "could not fetch content descriptor sha256:0a from remote: not found"),
             (PULL, APP, "net/http: TLS handshake timeout"),
             (PULL, APP, "x509: certificate signed by unknown authority"),
@@ -308,6 +336,7 @@ mod tests {
             (PULL, "alpine", ErrorKind::Unavailable, unknown("registry-1.docker.io")),
             (PULL, APP, ErrorKind::Unavailable, "r.test responded with the status 503".to_owned()),
             (PULL, APP, ErrorKind::Unavailable, unknown("r.test") + " (through the proxy p.test)"),
+            (PULL, APP, ErrorKind::Blocked, String::new()),
             (FULL, APP, ErrorKind::DiskFull, String::new()),
             (STORE, APP, ErrorKind::Store, String::new()),
         ] {

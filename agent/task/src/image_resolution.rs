@@ -93,7 +93,8 @@ pub async fn resolve_images<S: ImageSource>(
             && first_users.iter().all(|other| other.image != name)
         {
             let (policy, pull_configs) = (common_pull_policy(plan, container), &plan.pull_configs);
-            lookups.push(source.resolve(ImageRequest { name, policy, pull_configs, sink }));
+            let request = ImageRequest { name, policy, pull_configs, sink };
+            lookups.push(resolve_or_use_copy(source, request, attempt.options.owner.is_agent()));
             first_users.push(container);
         }
     }
@@ -106,6 +107,41 @@ pub async fn resolve_images<S: ImageSource>(
         attempt.images.insert(&container.image, image);
     }
     Ok(plan.containers().filter_map(|container| attempt.images.get(&container.image)).collect())
+}
+
+/// Resolves one name. If the registry does not say whether it has a newer image, a local run uses
+/// the machine's copy, as `docker run` does. An agent fails, as the kubelet does.
+async fn resolve_or_use_copy<S: ImageSource>(
+    source: &S,
+    request: ImageRequest<'_>,
+    is_agent: bool,
+) -> Result<S::Image, ImageError> {
+    let (cause, mut message) = match source.resolve(request).await {
+        Err(ImageError::Pull { cause, message })
+            if request.policy == PullPolicy::Refresh && cause.is_inconclusive() =>
+        {
+            (cause, message)
+        }
+        result => return result,
+    };
+    match source.resolve(ImageRequest { policy: PullPolicy::Never, ..request }).await {
+        Ok(copy) if !is_agent => {
+            warn_of_outdated_image(request.sink, request.name, &message).await;
+            return Ok(copy);
+        }
+        Ok(_) => message += "; `imagePullPolicy: IfNotPresent` uses the agent's copy",
+        Err(_) => {}
+    }
+    Err(ImageError::Pull { cause, message })
+}
+
+/// Warns that a task uses the machine's copy of an image, because a pull has failed with `error`.
+pub async fn warn_of_outdated_image(sink: &dyn Sink, name: &str, error: &str) {
+    let warning = format!(
+        "warning: the image {name} may be outdated: the task uses this machine's copy, because the \
+         check for a newer one failed ({error}); `imagePullPolicy: IfNotPresent` skips the check"
+    );
+    sink.note(&warning).await;
 }
 
 #[cfg(test)]

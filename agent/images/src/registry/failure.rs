@@ -10,8 +10,8 @@ use crate::{Error, ErrorKind};
 const CREDENTIALS_HELP: &str = "check the name of the image; if it is private, run `docker login` or `podman login`, or add an image pull secret to the run";
 const NETWORK_HELP: &str = "check the network and the variable HTTPS_PROXY; without a network, add the image with `tenon images load`";
 const CERTIFICATE_HELP: &str = "Tenon also reads the certificates of a registry from /etc/docker/certs.d/HOST:PORT/ and /etc/containers/certs.d/HOST:PORT/";
-const POLICY_HELP: &str =
-    "a rule of the registry or of a proxy blocks this image; ask its administrator";
+const PROXY_HELP: &str = "a proxy or a firewall blocks this registry; ask its administrator, or name a mirror with --image-map";
+const POLICY_HELP: &str = "a rule of the registry blocks this image; ask its administrator";
 
 /// A failed request to a registry.
 pub(super) struct RequestFailure {
@@ -27,11 +27,19 @@ impl RequestFailure {
         RequestFailure { error, retry_after: Some(Duration::ZERO) }
     }
 
+    /// Creates the failure for a response that comes from a proxy instead of the registry.
+    pub(super) fn blocked(message: &str) -> RequestFailure {
+        let error = Error::new(ErrorKind::Blocked, format!("access denied: {message}"));
+        error.with_help(PROXY_HELP).into()
+    }
+
     /// Creates the failure for a response of `server` that has an unexpected status.
     pub(super) fn from_response(server: &str, response: &HttpResponse) -> RequestFailure {
         let reason = error_reason(response);
         let message = format!("{server} responded with the status {}{reason}", response.status);
         match response.status {
+            // A registry explains its refusals in JSON.
+            403 | 407 | 451 if reason.is_empty() => RequestFailure::blocked(&message),
             401 | 403 => Error::new(ErrorKind::Denied, format!("access denied: {message}"))
                 .with_help(CREDENTIALS_HELP)
                 .into(),

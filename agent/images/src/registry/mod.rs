@@ -101,8 +101,7 @@ impl Pull<'_> {
     async fn try_all_servers(&self) -> Result<Image> {
         let mut mirror_errors = String::new();
         for mirror in self.mirrors()? {
-            match self.try_all_credentials(&mirror, self.max_retries.min(MAX_MIRROR_RETRIES)).await
-            {
+            match self.try_server(&mirror, self.max_retries.min(MAX_MIRROR_RETRIES)).await {
                 Err(error) if !matches!(error.kind, ErrorKind::DiskFull | ErrorKind::Store) => {
                     let server = &mirror.name.0.registry;
                     mirror_errors += &format!("; the mirror {server} also failed: {error}");
@@ -111,8 +110,8 @@ impl Pull<'_> {
             }
         }
         let result = match self.store.options().registries.location(&self.name.0) {
-            Some(image) => self.try_all_credentials(&Source::new(image)?, self.max_retries).await,
-            None => Err(Error::new(ErrorKind::Denied, "registries.conf blocks this registry")
+            Some(image) => self.try_server(&Source::new(image)?, self.max_retries).await,
+            None => Err(Error::new(ErrorKind::Blocked, "registries.conf blocks this registry")
                 .with_help("use an image from another registry, or ask the machine's owner")),
         };
         result.map_err(|error| Error { message: error.message + &mirror_errors, ..error })
@@ -144,12 +143,27 @@ impl Pull<'_> {
         }
     }
 
+    async fn try_server(&self, source: &Source, max_retries: u32) -> Result<Image> {
+        let endpoint = self.connect(source).await?;
+        let result = self.try_all_credentials(source, &endpoint, max_retries).await;
+        result.map_err(|mut error| {
+            if let Some(help) = endpoint.http_help().filter(|_| error.is_retryable()) {
+                error.help = Some(error.help.map_or(help.into(), |own| format!("{own}; {help}")));
+            }
+            error
+        })
+    }
+
     /// Pulls the image from one server, trying each set of credentials in turn. The last attempt
     /// uses no credentials, so that an expired login does not block public images.
-    async fn try_all_credentials(&self, source: &Source, max_retries: u32) -> Result<Image> {
+    async fn try_all_credentials(
+        &self,
+        source: &Source,
+        endpoint: &Endpoint,
+        max_retries: u32,
+    ) -> Result<Image> {
         let mut found = find_credentials(&source.name.full(), self.pull_configs).await;
         let mut notes: Vec<String> = found.failures.iter().map(ToString::to_string).collect();
-        let endpoint = self.connect(source).await?;
         if !found.credentials.is_empty() && !endpoint.accepts_credentials() {
             found.credentials.clear();
             notes.push(UNENCRYPTED_NOTE.to_owned());
@@ -160,8 +174,9 @@ impl Pull<'_> {
         };
         let version = source.name.0.version();
         // Some registries answer "not found" to hide a private repository.
-        let is_rejection =
-            |error: &Error| matches!(error.kind, ErrorKind::Denied | ErrorKind::NotFound);
+        let is_rejection = |error: &Error| {
+            matches!(error.kind, ErrorKind::Denied | ErrorKind::Blocked | ErrorKind::NotFound)
+        };
         // Only the response to a request with credentials can say what is wrong with them.
         let mut first_rejection = None;
         let mut tries_anonymously = true;
@@ -170,7 +185,7 @@ impl Pull<'_> {
             let Some(login) = credentials.into_login() else { continue };
             match self.pull_from(&repository(Some(&login)), version, Some(&login)).await {
                 Err(error) if is_rejection(&error) => {
-                    tries_anonymously = error.kind == ErrorKind::Denied;
+                    tries_anonymously = error.kind != ErrorKind::NotFound;
                     let message = format!("{error}; the credentials came from {origin}");
                     first_rejection.get_or_insert(Error { message, ..error });
                 }

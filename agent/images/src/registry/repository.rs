@@ -61,7 +61,12 @@ impl Repository<'_> {
 
     async fn document_once(&self, kind: &str, reference: &str) -> Result<Vec<u8>, RequestFailure> {
         let mut response = self.send(self.request(kind, reference)?).await?;
-        read_body(&mut response).await
+        let body = read_body(&mut response).await?;
+        if body.trim_ascii_start().starts_with(b"<") {
+            let server = server_of(&response.head.url);
+            return Err(RequestFailure::blocked(&format!("{server} responded with a web page")));
+        }
+        Ok(body)
     }
 
     /// Creates a GET request. `kind` is `manifests` or `blobs`.

@@ -16,6 +16,7 @@ use crate::digest::Digest;
 use crate::helper::Job;
 use crate::name::ImageName;
 use crate::progress::{ByteCounter, ProgressTracker};
+use crate::refresh::needs_refresh;
 use crate::{
     Error, ErrorKind, Image, Ownership, Progress, PullRecords, Result, StoreOptions, UserNamespace,
     short_name,
@@ -30,9 +31,12 @@ pub(crate) use install::{LayerSource, layer_names};
 pub enum PullPolicy {
     /// Asks the registry for the current image, even if the store has an image with this name.
     Always,
-    /// Like `IfNotPresent`, but asks the registry for the current image if the stored one was
-    /// pulled. If this fails, the stored image is used with a warning.
+    /// Like `IfNotPresent`, but asks the registry for the current image if the stored one came
+    /// from there.
     Refresh,
+    /// Like `Refresh`, but gives up early on that request, for callers that can use the stored
+    /// image instead.
+    QuickRefresh,
     /// Pulls the image only if it is not on this machine.
     IfNotPresent,
     /// Never pulls the image.
@@ -84,34 +88,32 @@ impl ImageStore {
         let stored = self.find(reference)?;
         let may_import = policy != PullPolicy::Always && stored.is_none();
         let tracker = ProgressTracker::default();
+        let mut usable = None;
         if let Some(image) = stored {
-            let records = self.pull_records();
             let names = std::slice::from_ref(&image.name);
-            if policy != PullPolicy::Always || is_id {
-                if records.allows(reference, &image.id, names, pull_configs)? {
-                    let is_pulled_tag = image.digest != image.id && !reference.contains('@');
-                    if policy != PullPolicy::Refresh || !is_pulled_tag {
-                        return Ok(image);
-                    }
-                    let name = ImageName::parse(reference)?;
-                    let refresh = self.refresh(image, &name, pull_configs, &tracker);
-                    return Ok(tracker.report(progress, refresh).await);
+            if policy == PullPolicy::Always && !is_id {
+                self.keep_public(&image, pull_configs)?;
+            } else if self.pull_records().allows(reference, &image.id, names, pull_configs)? {
+                if !needs_refresh(&image, policy) {
+                    return Ok(image);
                 }
-            } else if !pull_configs.is_empty()
-                && records.allows(reference, &image.id, names, &[])?
-            {
-                records.record_public(&image.id)?;
+                usable = Some(image);
             }
         }
         let name = ImageName::parse(reference)?;
         let get_image = async {
             let mut copy_error = None;
             if may_import {
-                match self.import_from_any_engine(reference, &tracker).await {
-                    Ok(Some(image)) => return Ok(Some(image)),
-                    Ok(None) => {}
+                let may_ask = (policy != PullPolicy::Never).then_some(pull_configs);
+                match self.import_from_any_engine(reference, may_ask, &tracker).await {
+                    Ok(image) => usable = image,
                     Err(error) => copy_error = Some(error),
                 }
+            }
+            if let Some(image) = usable {
+                tracker.reset();
+                let newer = self.refresh(&image, &name, policy, pull_configs, &tracker).await?;
+                return Ok(Some(newer.unwrap_or(image)));
             }
             match (policy, copy_error) {
                 (PullPolicy::Never, Some(error)) => Err(error),

@@ -8,7 +8,7 @@ use tenon_images::{Image, ImageConfig, ImageStore, Progress};
 use tenon_task::backend::{BackendOptions, Sink};
 use tenon_task::clock::now_ms;
 use tenon_task::failure::Failure;
-use tenon_task::image_check::ImageUnavailable;
+use tenon_task::image_check::{ImageUnavailable, check_policy};
 use tenon_task::image_failure::{ImageError, PullCause};
 use tenon_task::image_resolution::{ImageIdentity, ImageRequest, ImageSource, resolve_images};
 use tenon_task::native::programs::NativeImageFiles;
@@ -110,7 +110,8 @@ impl Runtime {
         pull_configs: &[Vec<u8>],
         sink: &dyn Sink,
     ) -> Result<(), ImageUnavailable> {
-        let request = ImageRequest { name, policy: PullPolicy::IfNotPresent, pull_configs, sink };
+        let policy = check_policy(options.owner.is_agent());
+        let request = ImageRequest { name, policy, pull_configs, sink };
         let result = StoreImages { store: &self.store, options }.ensure(request).await;
         result.map(drop).or_else(ImageError::into_availability)
     }
@@ -128,7 +129,10 @@ impl StoreImages<'_> {
         let ImageRequest { name, policy, pull_configs, sink } = request;
         let policy = match policy {
             PullPolicy::Always => tenon_images::PullPolicy::Always,
-            PullPolicy::Refresh => tenon_images::PullPolicy::Refresh,
+            PullPolicy::Refresh if self.options.owner.is_agent() => {
+                tenon_images::PullPolicy::Refresh
+            }
+            PullPolicy::Refresh => tenon_images::PullPolicy::QuickRefresh,
             PullPolicy::IfNotPresent => tenon_images::PullPolicy::IfNotPresent,
             PullPolicy::Never => tenon_images::PullPolicy::Never,
         };

@@ -1,23 +1,28 @@
-//! The option `--host-fallback`: runs steps with the programs of this machine if an image cannot be
-//! fetched.
+//! The option `--host-fallback`: runs steps with the programs of this machine if the registry of an
+//! image is unreachable.
 //!
-//! The images are checked once, before the first task starts. If one is unavailable, Tenon prints
-//! the reason, and all steps use the host backend. Agents never switch their backend in this way.
+//! The images are checked once, before the first task starts. If a registry is unreachable, Tenon
+//! prints the reason, and all steps use the host backend. If a registry refuses an image, the
+//! backend stays, so that the task with this image fails. Agents never switch their backend.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use futures_util::future::join_all;
+use tenon_docker_backend::endpoint::selected_daemon;
 use tenon_engine::{RunObject, Submission};
 use tenon_intake::PreparedRun;
 use tenon_reporter::pretty::format_size;
 use tenon_task::backend::Backend;
 use tenon_task::image_check::{ImageUnavailable, check_image};
+use tenon_task::owner::Owner;
 use tenon_task::policy::Policy;
 use tenon_tekton::pod::{NATIVE_IMAGE, image_is_allowed};
 use tenon_tekton::secrets;
 use tenon_tekton::v1::{PipelineSpec, TaskSpec};
 
 use super::backend::{BackendConfig, open_backend};
+use crate::args::BackendChoice;
 use crate::exit::{Exit, Failure};
 use crate::terminal;
 
@@ -94,16 +99,27 @@ impl RequiredImages {
     }
 }
 
-/// Tries to fetch the images with the configured backend. If one is unavailable, prints the reason
-/// and returns `true`, or fails if the host backend does not work on this machine.
+/// Tries to fetch the images with the configured backend. If a registry is unreachable, prints the
+/// reason and returns `true`, or fails if the host backend does not work on this machine.
 pub async fn needs_host(
     config: &BackendConfig<'_>,
     images: &RequiredImages,
 ) -> Result<bool, Failure> {
-    let backend = open_backend(&BackendConfig { tell: false, ..config.clone() }).await?;
-    let Err(unavailable) = fetch_all(&*backend, images, &config.policy).await else {
-        return Ok(false);
+    let config = BackendConfig { tell: false, ..config.clone() };
+    let (backend, otherwise) = match open_backend(&config).await {
+        Ok(backend) => (backend, Ok(false)),
+        // A machine that cannot run images can still ask their registries.
+        Err(failure) if config.backend == BackendChoice::Auto && selected_daemon().is_none() => {
+            let (backend, owner) = (BackendChoice::Containers, Owner::Process);
+            match open_backend(&BackendConfig { backend, owner, ..config.clone() }).await {
+                Ok(backend) => (backend, Err(failure)),
+                Err(_) => return Err(failure),
+            }
+        }
+        Err(failure) => return Err(failure),
     };
+    let fetched = fetch_all(&*backend, images, &config.policy).await;
+    let Err(ImageUnavailable::Unreachable(unavailable)) = fetched else { return otherwise };
     if let Err(error) = tenon_linux_backend::probe(&config.data_dir) {
         let message =
             format!("{unavailable}; steps cannot use the programs of this machine either: {error}");
@@ -117,12 +133,15 @@ pub async fn needs_host(
 }
 
 /// Fetches the images that the policy allows. The agent later refuses tasks with forbidden images.
+///
+/// A refused image takes precedence over an unreachable registry.
 async fn fetch_all(
     backend: &dyn Backend,
     images: &RequiredImages,
     policy: &Policy,
 ) -> Result<(), ImageUnavailable> {
-    for name in images.names.iter().filter(|name| image_is_allowed(&policy.images, name)) {
+    let mut names = images.names.iter().filter(|name| image_is_allowed(&policy.images, name));
+    while let Some(name) = names.next() {
         let mut fetch =
             std::pin::pin!(check_image(backend, name, &images.pull_configs, &show_pull));
         let result = match tokio::time::timeout(ANNOUNCEMENT_DELAY, &mut fetch).await {
@@ -135,6 +154,14 @@ async fn fetch_all(
             }
         };
         show_pull("", 0, 0);
+        if let Err(ImageUnavailable::Unreachable(_)) = result {
+            // Each check can take until its timeout, so the others run at the same time.
+            let check = |name| check_image(backend, name, &images.pull_configs, &|_, _, _| {});
+            let others = join_all(names.map(String::as_str).map(check)).await;
+            let is_refused =
+                others.iter().any(|other| matches!(other, Err(ImageUnavailable::Refused)));
+            return if is_refused { Err(ImageUnavailable::Refused) } else { result };
+        }
         result?;
     }
     Ok(())
