@@ -116,8 +116,8 @@ impl HostBackend {
         })
     }
 
-    /// Makes each task warn that its images are ignored. Use this if the host backend of an agent
-    /// was selected automatically.
+    /// Makes each task warn that its images are ignored. Use this if `--host-fallback` has
+    /// selected the host backend for an agent.
     pub fn warning_each_task(self) -> HostBackend {
         HostBackend { warns_each_task: true, ..self }
     }
@@ -142,8 +142,9 @@ impl HostBackend {
     /// Creates the backend `containers`, which runs steps in their images. Does not check whether
     /// the kernel allows this. [`probe_containers`] makes this check.
     pub fn with_images(options: BackendOptions) -> Result<HostBackend, BackendError> {
-        let backend = HostBackend::new(options)?;
+        let mut backend = HostBackend::new(options)?;
         let runtime = Runtime::open(&backend.options, backend.launcher())?;
+        backend.options.connection_check = Some(runtime.connection.clone());
         Ok(HostBackend { runtime: Some(runtime), ..backend })
     }
 

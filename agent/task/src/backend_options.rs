@@ -1,7 +1,10 @@
 //! The options that all backends have in common.
 
+use std::fmt::Debug;
 use std::path::PathBuf;
 use std::sync::Arc;
+
+use futures_util::future::BoxFuture;
 
 use crate::housekeeping::HousekeepingOptions;
 use crate::image_map::ImageMap;
@@ -33,4 +36,11 @@ pub struct BackendOptions {
     pub house: HousekeepingOptions,
     /// A handler that is called when a step fails, before its containers are removed.
     pub on_failure: Option<Arc<dyn OnFailure>>,
+    /// Set by a backend that cannot connect the networks of tasks on every machine.
+    pub connection_check: Option<Arc<dyn ConnectionCheck>>,
+}
+
+/// Checks whether a backend can connect the network of a task to other machines.
+pub trait ConnectionCheck: Debug + Send + Sync {
+    fn can_connect(&self) -> BoxFuture<'_, bool>;
 }

@@ -58,6 +58,7 @@ pub mod test_reports;
 pub mod transfers;
 pub mod write_access;
 
+pub use backend_options::ConnectionCheck;
 pub use credentials::CredentialSources;
 pub use image_map::{ImageMap, ImageMapError};
 use tenon_tekton::mask;

@@ -32,14 +32,15 @@ fn a_sidecar_can_use_a_port_that_is_taken_on_the_machine() {
 }
 
 #[test]
-fn without_pasta_a_port_collision_is_explained() {
+fn on_the_network_of_the_machine_a_port_collision_is_explained() {
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let script = format!("httpd -f -p {}", taken.local_addr().unwrap());
     let yaml = task_run(json!({"steps": [{"name": "serve", "script": script}]}));
     let tenon = Tenon::containers();
     // The import of the image needs programs in PATH.
     tenon.run(&task_run(json!({"steps": [{"script": "true"}]})), &[]).expect(0);
-    let said = tenon.with_env("PATH", "/nonexistent").run(&yaml, &[]).expect(5);
+    let said = tenon.with_env("PATH", "/nonexistent");
+    let said = said.run(&yaml, &["--allow-host-network"]).expect(5);
     let output = format!("{}{}", said.stdout, said.stderr);
     let words = output.split_whitespace().collect::<Vec<_>>().join(" ");
     assert!(words.contains("step-serve needs a port that is already in use"), "{output}");
@@ -82,6 +83,38 @@ fn a_step_reaches_other_machines_while_pasta_is_still_starting() {
     for mode in Mode::ALL {
         let log = fetch_from_neighbour(Tenon::containers_as(mode), "");
         assert_eq!(log, ["neighbour", "via 10.0.2.2"], "{mode:?}");
+    }
+}
+
+/// Runs its arguments in a network namespace with a web server on all of its addresses. The program
+/// `pasta` is hidden or damaged by the caller.
+const MACHINE_WITH_SERVER: &str = r#"set -e
+ip link set lo up; ip address add 10.9.0.1/32 dev lo
+busybox httpd -f -p 8000 -h . & trap "kill $!" EXIT
+for try in $(seq 600); do busybox wget -qO /dev/null 127.0.0.1:8000 && break; sleep 0.1; done
+"$@""#;
+
+#[test]
+fn without_a_working_pasta_a_step_gets_a_proxy_instead_of_the_network_of_the_machine() {
+    let script = "for host in 10.9.0.1 127.0.0.1 [::1] host.tenon.internal; do
+        wget -qO- $host:8000 2>/dev/null || echo refused; done
+        echo 'GET / HTTP/1.0\n' | nc 127.0.0.1 8000 >/dev/null 2>&1 && echo shared || echo separate";
+    let yaml = task_run(json!({"steps": [{"script": script}]}));
+    for replacement in ["/dev/null", "/bin/false"] {
+        let tenon = Tenon::containers_as(Mode::SingleId);
+        // The first run imports the image.
+        tenon.run(&task_run(json!({"steps": [{"script": "true"}]})), &[]).expect(0);
+        let machine =
+            format!("mount --bind {replacement} $(command -v pasta)\n{MACHINE_WITH_SERVER}");
+        let tenon = tenon.wrapped_in(&["unshare", "-mn", "sh", "-c", &machine, "sh"]);
+        tenon.file("index.html", "served\n");
+        let run =
+            |args: &[&str]| tenon.run(&yaml, &[&["-o", "json"], args].concat()).expect(0).log();
+        // Tenon only notices during a task that pasta has stopped working.
+        assert_eq!(run(&[]).last().unwrap(), "separate", "{replacement}");
+        assert_eq!(run(&[]), ["served", "refused", "refused", "refused", "separate"]);
+        assert_eq!(run(&["--allow-host-port=8000"])[3..], ["served", "separate"]);
+        assert_eq!(run(&["--allow-host-network"]).last().unwrap(), "shared");
     }
 }
 

@@ -15,7 +15,7 @@ use tenon_task::pod::{ENTRYPOINT, Resources};
 use tenon_task::policy::Rights;
 
 use super::control_groups::Hierarchies;
-use super::network::{CONNECTOR_REMEDY, Connector, NameSettings, shared_network};
+use super::network::{CONNECTOR_REMEDY, Connector, NameSettings, no_connection};
 use super::{Limitation, detect_ownership, open_subordinate_ids, request, seccomp};
 use crate::codes;
 use crate::launch_request::{bind, path_to_text, tmpfs};
@@ -129,13 +129,13 @@ fn untested_veth() -> Limitation {
 }
 
 /// Checks whether tasks can get networks of their own, and runs `test` in such a network.
-fn check_network<T>(
+pub(super) fn check_network<T>(
     data_dir: &Path,
     connector: &Connector,
     test: impl FnOnce(&str) -> T,
 ) -> Result<T, Limitation> {
     try_connector(data_dir, connector, test)
-        .map_err(|error| shared_network(&error.to_string(), CONNECTOR_REMEDY))
+        .map_err(|error| no_connection(&error.to_string(), CONNECTOR_REMEDY))
 }
 
 /// Resolves `host` in a container that has the same `resolv.conf` as a step. Without a

@@ -6,6 +6,7 @@
 
 mod caches;
 pub(super) mod checks;
+mod connection;
 pub(super) mod control_groups;
 mod delegation;
 mod images;
@@ -23,6 +24,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use tenon_task::backend::{BackendOptions, Sink};
@@ -31,8 +33,8 @@ use tenon_task::error::BackendError;
 use tenon_task::lending::{LentDirectories, OwnershipHelper};
 use tenon_task::pod::GroupedVolumes;
 
+use connection::Connection;
 use control_groups::Hierarchies;
-use network::Connector;
 use tenon_entrypoint::TaskUsers;
 use tenon_images::{ImageStore, Ownership, StoreOptions, SubordinateIds, UserNamespace};
 
@@ -50,9 +52,7 @@ pub struct Runtime {
     /// The user namespace with the subordinate IDs of the current user, if the user has such IDs.
     user_namespace: Option<UserNamespace>,
     control_groups: Hierarchies,
-    /// The method used to connect task networks to the host, or the reason why tasks cannot have
-    /// their own network.
-    connector: Result<Connector, Limitation>,
+    pub(super) connection: Arc<Connection>,
     /// Whether the user was already told that the resource limits of a task have no effect.
     has_warned_of_limits: AtomicBool,
     pub(super) lending: LentDirectories,
@@ -91,7 +91,7 @@ impl Runtime {
             ownership,
             user_namespace,
             control_groups,
-            connector: Connector::detect(),
+            connection: Arc::new(Connection::detect(&options.data_dir)),
             has_warned_of_limits: AtomicBool::new(false),
             lending: LentDirectories::new(options),
         })

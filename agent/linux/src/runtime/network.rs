@@ -110,15 +110,15 @@ fn needs_dns_forwarding(resolv_conf: &str) -> bool {
 /// Returns the path of the program `pasta`, or the reason why the current user cannot use it.
 fn find_pasta() -> Result<PathBuf, Limitation> {
     let Some(pasta) = in_path("pasta") else {
-        return Err(shared_network("pasta is not installed", "install the package passt"));
+        return Err(no_connection("pasta is not installed", "install the package passt"));
     };
     match File::options().read(true).write(true).open(TUN_DEVICE) {
         Ok(_) => Ok(pasta),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Err(shared_network(
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Err(no_connection(
             &format!("{TUN_DEVICE} does not exist"),
             &format!("run `modprobe tun`, or start this container with `--device {TUN_DEVICE}`"),
         )),
-        Err(_) => Err(shared_network(
+        Err(_) => Err(no_connection(
             &format!("you cannot open {TUN_DEVICE}"),
             &format!("run `sudo chmod 666 {TUN_DEVICE}`"),
         )),
@@ -128,12 +128,15 @@ fn find_pasta() -> Result<PathBuf, Limitation> {
 /// The suggestion for a machine on which the command that connects a network fails.
 pub const CONNECTOR_REMEDY: &str = "install the package passt, and check that `pasta true` works";
 
-/// Builds the limitation notice for a machine where tasks must share the host's network.
-pub fn shared_network(reason: &str, remedy: &str) -> Limitation {
+/// Describes a machine that cannot connect the networks of tasks.
+pub fn no_connection(reason: &str, remedy: &str) -> Limitation {
     Limitation {
-        feature: "network",
-        problem: format!("tasks share the network of this machine, because {reason}"),
-        remedy: format!("to give each task its own ports, {remedy}"),
+        feature: "connection",
+        problem: format!("tasks reach other machines only through an HTTP proxy, because {reason}"),
+        remedy: format!(
+            "for other connections, {remedy}, or share this machine's network with \
+             --allow-host-network"
+        ),
     }
 }
 

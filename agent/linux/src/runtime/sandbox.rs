@@ -20,22 +20,27 @@ use tokio::net::unix::pipe;
 use tokio::process::Command;
 use tokio::sync::Mutex;
 
-use super::Runtime;
 use super::network::{self, Connector, NameSettings};
+use super::{Limitation, Runtime};
 use crate::codes;
 use crate::launch_request::path_to_text;
 use crate::launcher::{Launcher, LauncherResult, RecoveredLauncher};
 use crate::launcher_files::SANDBOX_INDEX;
 
-/// The name of a marker file in the agent's directory, which records that `pasta` networking worked
-/// for the previous task. If it exists, containers start without waiting for `pasta`.
-const PASTA_WORKS_FILE: &str = "pasta-works";
+/// The description of a machine whose owner has allowed its network for tasks without a connection.
+pub const SHARED_NETWORK: &str = "tasks share the network of this machine, because their own \
+    networks cannot be connected and --allow-host-network is set";
 /// The mount options of `/dev/shm`. Docker and Kubernetes use the same size.
 const SHARED_MEMORY_OPTIONS: &str = "mode=1777,size=64m";
 
 /// Returns the directory that all containers of an attempt mount at `/dev/shm`.
 pub fn shared_memory_dir(dir: &PodDir) -> PathBuf {
     dir.private().join("shm")
+}
+
+/// Returns whether a task uses the proxy only because its network cannot be connected.
+pub fn has_only_proxy(plan: &PodPlan) -> bool {
+    plan.limited_network.as_ref().is_some_and(|network| network.is_open())
 }
 
 /// Everything needed to start an attempt's sandbox (its shared namespaces), even after an agent
@@ -154,8 +159,8 @@ impl Sandbox {
 }
 
 impl Runtime {
-    /// Starts the sandbox of an attempt, and waits until containers can join it. If the attempt
-    /// has no list of hosts and cannot have its own network, it uses the network of the machine.
+    /// Starts the sandbox of an attempt, and waits until containers can join it. If its network
+    /// cannot be connected, it only uses that of the machine if the owner has allowed this.
     pub(crate) async fn start_sandbox(
         &self,
         attempt: &Attempt<'_>,
@@ -170,8 +175,8 @@ impl Runtime {
             task_owns_network: plan.owns_network,
             ..tenon_entrypoint::Sandbox::default()
         };
-        let mut limitation = None;
-        match &self.connector {
+        let mut problem = None;
+        match &self.connection.connector {
             _ if plan.is_disconnected => request.has_own_network = true,
             _ if plan.uses_host_network => {}
             Ok(connector) => {
@@ -181,31 +186,36 @@ impl Runtime {
                 request.host_ports.clone_from(&attempt.options.policy.host_ports);
                 match self.try_connected_sandbox(attempt, &request).await? {
                     Ok(sandbox) => return Ok(sandbox),
-                    Err(why) => {
-                        limitation = Some(network::shared_network(&why, network::CONNECTOR_REMEDY));
-                    }
+                    Err(why) => problem = Some(why),
                 }
+                self.connection.record_failure();
                 (request.network_command, request.tap) = (Vec::new(), None);
                 request.host_ports.clear();
                 request.has_own_network = false;
             }
-            Err(missing) => limitation = Some(missing.clone()),
+            Err(missing) => problem = Some(missing.problem.clone()),
+        }
+        if let Some(why) = &problem {
+            if !attempt.options.policy.grants_on_machine(&HostPermission::HostNetwork) {
+                // The next attempt gets the proxy.
+                let message = format!("cannot connect the network of the task: {why}");
+                return Err(Failure::Infra { reason: codes::INFRA_HOST_LAUNCH, message });
+            }
+            let remedy = format!("to give each task its own ports, {}", network::CONNECTOR_REMEDY);
+            let limitation =
+                Limitation { feature: "network", problem: SHARED_NETWORK.to_owned(), remedy };
+            self.notify_once(&limitation, attempt.sink).await;
         }
         if !request.has_own_network {
             note_shared_network(&attempt.options.data_dir, &attempt.id.run_id)?;
         }
-        let sandbox = self.try_sandbox(attempt, &request).await?.map_err(|why| Failure::Infra {
+        self.try_sandbox(attempt, &request).await?.map_err(|why| Failure::Infra {
             reason: codes::INFRA_HOST_LAUNCH,
             message: format!("cannot start the containers of the task: {why}"),
-        })?;
-        if let Some(limitation) = &limitation {
-            self.notify_once(limitation, attempt.sink).await;
-        }
-        Ok(sandbox)
+        })
     }
 
     /// Ends the sandbox of an attempt, and tells the user about problems with its network.
-    #[expect(clippy::disallowed_methods, reason = "no container mounts these files")]
     pub(crate) async fn stop_sandbox(
         &self,
         attempt: &Attempt<'_>,
@@ -213,10 +223,16 @@ impl Runtime {
         sandbox: Sandbox,
     ) {
         if !sandbox.has_own_network() {
-            self.explain_port_collision(attempt, plan).await;
+            Runtime::explain_port_collision(attempt, plan).await;
+        }
+        if attempt.failed.get().is_some()
+            && has_only_proxy(plan)
+            && let Some(Limitation { problem, remedy, .. }) = self.connection.find_problem().await
+        {
+            attempt.sink.note(&format!("{problem}; {remedy}")).await;
         }
         if let Some(why) = sandbox.stop().await {
-            let _ = fs::remove_file(self.pasta_works_file());
+            self.connection.record_failure();
             let warning = format!("warning: the task could not reach other machines: {why}");
             attempt.sink.note(&warning).await;
         }
@@ -224,24 +240,20 @@ impl Runtime {
 
     /// Returns the addresses at which this machine can reach tasks, if it can.
     pub(crate) fn task_addresses(&self) -> Option<AddressRange> {
-        let uses_veth = matches!(self.connector, Ok(Connector::Veth));
+        let uses_veth = matches!(self.connection.connector, Ok(Connector::Veth));
         network::VETH_ADDRESSES.parse().ok().filter(|_| uses_veth)
     }
 
-    fn pasta_works_file(&self) -> PathBuf {
-        self.data_dir.join(PASTA_WORKS_FILE)
-    }
-
     /// Starts a sandbox with its own network. The inner error says why this is impossible.
-    #[expect(clippy::disallowed_methods, reason = "no container mounts these files")]
     async fn try_connected_sandbox(
         &self,
         attempt: &Attempt<'_>,
         request: &tenon_entrypoint::Sandbox,
     ) -> io::Result<Result<Sandbox, String>> {
-        let uses_pasta = request.tap.is_some();
+        // If pasta is known to work, containers start without waiting for it.
+        let must_wait = request.tap.is_none() || !self.connection.is_known_to_work();
         let mut sandbox = match self.try_sandbox(attempt, request).await? {
-            Ok(sandbox) if !(uses_pasta && self.pasta_works_file().exists()) => sandbox,
+            Ok(sandbox) if must_wait => sandbox,
             started => return Ok(started),
         };
         let failure = tokio::select! {
@@ -253,9 +265,7 @@ impl Runtime {
             sandbox.stop().await;
             return Ok(Err(why));
         }
-        if uses_pasta {
-            fs::write(self.pasta_works_file(), "")?;
-        }
+        self.connection.record_success()?;
         Ok(Ok(sandbox))
     }
 

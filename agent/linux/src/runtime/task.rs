@@ -16,7 +16,7 @@ use tenon_task::running_attempt::Attempt;
 use super::checks::user_limitation;
 use super::images::ContainerImage;
 use super::request::{can_store_changes, changes_dir};
-use super::sandbox::SandboxPlan;
+use super::sandbox::{SHARED_NETWORK, SandboxPlan, has_only_proxy};
 use super::{Limitation, Runtime, network};
 use crate::launch_request::check_shifted_ids;
 
@@ -183,6 +183,11 @@ impl Runtime {
         for limitation in in_memory.iter().chain(&user_limitation(&self.ownership)) {
             self.notify_once(limitation, attempt.sink).await;
         }
+        if has_only_proxy(plan)
+            && let Some(limitation) = self.connection.find_problem().await
+        {
+            self.notify_once(&limitation, attempt.sink).await;
+        }
         let Some(limits) = self.control_groups.limitation() else { return };
         if plan.containers().all(|it| self.control_groups.can_enforce(&it.resources)) {
             self.notify_once(&limits, attempt.sink).await;
@@ -196,23 +201,16 @@ impl Runtime {
 
     /// Tells the user if a container failed to listen on a port because the attempt shares the
     /// host's network.
-    pub(super) async fn explain_port_collision(&self, attempt: &Attempt<'_>, plan: &PodPlan) {
+    pub(super) async fn explain_port_collision(attempt: &Attempt<'_>, plan: &PodPlan) {
         let mut containers = plan.containers().filter(|_| !plan.host_network);
-        let Some(container) = containers.find(|it| network::reports_port_collision(&it.record))
-        else {
-            return;
-        };
-        let failed = || {
-            network::shared_network(
-                "their own networks cannot be connected",
-                "check that `pasta true` works",
-            )
-        };
-        let Limitation { problem, remedy, .. } =
-            self.connector.clone().err().unwrap_or_else(failed);
-        let name = &container.container;
-        let note = format!("{name} needs a port that is already in use: {problem}; {remedy}");
-        attempt.sink.note(&note).await;
+        if let Some(container) = containers.find(|it| network::reports_port_collision(&it.record)) {
+            let name = &container.container;
+            let note = format!(
+                "{name} needs a port that is already in use: {SHARED_NETWORK}; {}",
+                network::CONNECTOR_REMEDY
+            );
+            attempt.sink.note(&note).await;
+        }
     }
 }
 

@@ -3,6 +3,8 @@
 //! [`plan`] takes the network away from the attempt's containers, or refuses the attempt. Their only
 //! way out is then a socket of the proxy that [`HostProxy`] runs. If the proxy is missing, they reach
 //! nothing. At the end, [`report`] lists the requested hosts.
+//!
+//! If a machine cannot connect the networks of tasks, those without a list also get the proxy.
 
 pub(crate) mod plan;
 mod report;
@@ -12,7 +14,7 @@ use std::sync::Arc;
 
 use tenon_confined::ConfinedDir;
 use tenon_proto::agent::v1::report::What;
-use tenon_proxy::{AddressRules, HostLog, Proxy, ProxyThread, Settings};
+use tenon_proxy::{AddressRange, AddressRules, HostLog, Proxy, ProxyThread, Settings};
 use tenon_webclient::Proxies;
 
 use crate::clock::now_ms;
@@ -27,6 +29,8 @@ const SOCKET_FILE: &str = "proxy";
 /// The private file with the [`HostLog`] of an attempt, for a restarted agent.
 const LOG_FILE: &str = "requested-hosts";
 const MAX_LOG_BYTES: u64 = 1 << 20;
+/// The ranges for a task without a list. They open neither loopback nor link-local addresses.
+const ALL_ADDRESSES: [&str; 2] = ["0.0.0.0/0", "::/0"];
 
 /// The running proxy of an attempt. It stops when this value is dropped.
 pub(crate) struct HostProxy {
@@ -44,12 +48,15 @@ impl HostProxy {
         let Some(network) = &plan.limited_network else { return Ok(None) };
         let task_networks = containers.task_networks().await;
         let Attempt { dir, options, .. } = containers.attempt();
+        let mut allowed = options.policy.private_addresses.clone();
+        if network.is_open() {
+            allowed.extend(
+                ALL_ADDRESSES.iter().filter_map(|range| range.parse::<AddressRange>().ok()),
+            );
+        }
         let settings = Settings {
             limits: network.limits.clone(),
-            addresses: AddressRules {
-                allowed: options.policy.private_addresses.clone(),
-                task_networks,
-            },
+            addresses: AddressRules { allowed, task_networks },
             machine_ports: options.policy.host_ports.clone(),
             machine_proxies: select_machine_proxies(&containers.default_env()),
         };
@@ -71,6 +78,9 @@ impl HostProxy {
     pub async fn report(&self, attempt: &Attempt<'_>, plan: &PodPlan, masker: &AttemptMasker) {
         let Some(network) = &plan.limited_network else { return };
         let hosts = report::describe(&self.proxy.log(), network.limits.is_recording, masker);
+        if network.is_open() && hosts.refused.is_empty() {
+            return;
+        }
         attempt.sink.report(now_ms(), What::Hosts(hosts), None).await;
     }
 }

@@ -45,6 +45,9 @@ pub struct MachineContext {
     pub user_isolation: UserIsolation,
     /// Whether the backend can enforce a list of hosts.
     pub can_limit_hosts: bool,
+    /// Whether the backend cannot connect the task's network, so that the task needs the proxy even
+    /// without a list of hosts.
+    pub has_only_proxy: bool,
     /// The directories of the volumes that the agent has already filled, by volume name.
     pub prepared_volumes: BTreeMap<String, PathBuf>,
 }
@@ -202,7 +205,7 @@ pub fn build(
     super::job::apply(pod, dir, &mut plan)?;
     context.budget.check().map_err(PodRefusal::from)?;
     machine.policy.isolate(pod, &mut plan, machine.user_isolation)?;
-    crate::host_proxy::plan::apply(task, pod, machine.can_limit_hosts, &mut plan)?;
+    crate::host_proxy::plan::apply(task, pod, machine, &mut plan)?;
     super::limits::apply(&mut plan, dir, machine, pod, &volumes);
     plan.secrets = secret_values
         .into_iter()

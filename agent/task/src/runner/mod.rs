@@ -31,6 +31,7 @@ use crate::credentials::external_secrets;
 use crate::credentials::id_tokens::TokenWriter;
 use crate::failure::Failure;
 use crate::host_proxy::HostProxy;
+use crate::host_proxy::plan::has_only_proxy;
 use crate::native::clone_access;
 use crate::owner::disown_directory;
 use crate::pod::{
@@ -218,6 +219,7 @@ async fn machine_context<C: Containers>(
         keeps_files: options.keep || options.on_failure.is_some(),
         user_isolation: containers.user_isolation(),
         can_limit_hosts: containers.can_limit_hosts(),
+        has_only_proxy: has_only_proxy(options, task, pod).await,
         prepared_volumes: BTreeMap::new(),
     }
 }

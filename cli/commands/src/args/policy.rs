@@ -33,6 +33,9 @@ pub struct PolicyArgs {
     pub allow_capability: Vec<String>,
 
     /// Allow tasks to use the network of this machine instead of their own (`hostNetwork: true`)
+    ///
+    /// If Tenon's own containers cannot be connected to other machines, for example without pasta,
+    /// all tasks without a list of hosts then use this network instead of an HTTP proxy.
     #[arg(long, help_heading = HEADING)]
     pub allow_host_network: bool,
 
