@@ -1,5 +1,5 @@
-//! Selects the backend: the one that the user requested, or the best one that is available on this
-//! machine.
+//! Selects the backend: the one that the user requested, or the best one that runs images on this
+//! machine. The host backend is never selected automatically.
 
 use std::sync::Arc;
 
@@ -15,21 +15,21 @@ use tenon_tekton::pod::HostPermission;
 /// The display name of the `containers` backend, used when telling the user which backend was
 /// selected.
 const OWN_CONTAINERS: &str = "Tenon's own containers";
-/// Tells the owner of an agent how to get the host backend in a secured cluster.
-const HOST_NEEDS_OPTION: &str = "in a secured cluster, steps only run on the host with \
-    `--backend host`, which lets them read the files of this machine";
+/// The last resort for a machine that cannot run images.
+const HOST_NEEDS_OPTION: &str = "with `--backend host`, steps use the programs of this machine \
+    instead of their images, and can read its files";
 /// Tells the owner of an agent how steps on the host become root in a secured cluster.
 const ROOT_NEEDS_OPTION: &str = "`--allow-privileged` makes all steps root on this machine";
 
 /// The backend that should run the steps, as requested by the user.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum BackendChoice {
-    /// Uses Docker if it is available. Otherwise, runs the steps without Docker, unless the user
-    /// has configured a Docker daemon explicitly.
+    /// Uses Docker if it is available. Otherwise, uses Tenon's own containers, unless the user has
+    /// configured a Docker daemon explicitly.
     #[default]
     Auto,
-    /// Like `Auto`, but never selects the host backend, whose steps can read the files of this
-    /// machine.
+    /// Like `Auto`, for tasks that the owner of the machine may not trust. If the owner requests
+    /// the host backend for them, the caller passes `UnprivilegedHost` instead.
     Isolated,
     /// Uses Docker. Fails if the Docker daemon is unavailable.
     Docker,
@@ -100,7 +100,7 @@ pub async fn detect(
                         _ => &format!("Docker cannot be used ({})", docker.message),
                     };
                     let named = endpoint::selected_daemon();
-                    fall_back(docker, named.as_ref(), || without_docker(&choice, options, reason))
+                    fall_back(docker, named.as_ref(), || without_docker(options, reason))
                 }
                 Err(other) => Err(other),
             }
@@ -108,36 +108,19 @@ pub async fn detect(
     }
 }
 
-/// Selects the best backend that needs no Docker. `reason` says why Docker is not used.
+/// Creates the backend for Tenon's own containers. `reason` says why Docker is not used.
 fn without_docker(
-    choice: &BackendChoice,
     options: BackendOptions,
     reason: &str,
 ) -> Result<(Arc<dyn Backend>, String), BackendError> {
-    let allows_host = *choice != BackendChoice::Isolated;
-    // The backend of an agent is one of its labels, which tasks can select. An upgrade of Tenon
-    // must not change it without need.
-    if options.owner.is_agent() && allows_host {
-        let why = format!("the host, because {reason}; `--backend containers` runs images");
-        return Ok((Arc::new(host_backend(options)?.warning_each_task()), why));
+    if let Err(mut error) = probe_containers(&options.data_dir) {
+        if probe(&options.data_dir).is_ok() {
+            error.message += &format!("; {HOST_NEEDS_OPTION}");
+        }
+        return Err(error);
     }
-    match probe_containers(&options.data_dir) {
-        Ok(()) => {
-            let backend = HostBackend::with_images(options)?;
-            let note = if allows_host { String::new() } else { format!("; {HOST_NEEDS_OPTION}") };
-            Ok((Arc::new(backend), format!("{OWN_CONTAINERS}, because {reason}{note}")))
-        }
-        Err(BackendError { code, message }) if !allows_host => {
-            Err(BackendError { code, message: format!("{message}; {HOST_NEEDS_OPTION}") })
-        }
-        Err(error) => {
-            let why = format!(
-                "the host, because {reason}, and images cannot run here: {}",
-                error.message
-            );
-            Ok((Arc::new(host_backend(options)?), why))
-        }
-    }
+    let backend = HostBackend::with_images(options)?;
+    Ok((Arc::new(backend), format!("{OWN_CONTAINERS}, because {reason}")))
 }
 
 /// Falls back to another backend after Docker has failed. If the user explicitly configured a
@@ -146,20 +129,20 @@ fn without_docker(
 fn fall_back<T>(
     docker: BackendError,
     named: Option<&DaemonSetting>,
-    host: impl FnOnce() -> Result<T, BackendError>,
+    other: impl FnOnce() -> Result<T, BackendError>,
 ) -> Result<T, BackendError> {
     let BackendError { code, message } = docker;
     if let Some(named) = named {
         let message = format!(
-            "{message}. {}, or use `--backend host` to run without Docker",
+            "{message}. {}, or use `--backend containers` to run without Docker",
             named.describe()
         );
         return Err(BackendError { code, message });
     }
     // The error code is that of Docker, because the user most likely wants to repair Docker.
-    host().map_err(|host| BackendError {
+    other().map_err(|other| BackendError {
         code,
-        message: format!("{message}; steps cannot run without Docker either: {host}"),
+        message: format!("{message}; steps cannot run without Docker either: {other}"),
     })
 }
 
@@ -184,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn host_replaces_only_the_default_docker_daemon() {
+    fn another_backend_replaces_only_the_default_docker_daemon() {
         let docker = || BackendError { code: "docker/unreachable", message: "away".to_owned() };
         assert_eq!(fall_back(docker(), None, || Ok(1)).unwrap(), 1);
         let named = DaemonSetting::Variable("DOCKER_HOST");
@@ -192,7 +175,7 @@ mod tests {
         assert_eq!(refused.code, "docker/unreachable");
         assert_eq!(
             refused.message,
-            "away. DOCKER_HOST selects this daemon: unset the variable, or use `--backend host` to \
+            "away. DOCKER_HOST selects this daemon: unset the variable, or use `--backend containers` to \
              run without Docker"
         );
     }

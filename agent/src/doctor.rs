@@ -57,9 +57,8 @@ pub async fn diagnose(options: &BackendOptions, host: &str) -> Diagnosis {
 
     let backend = probe(data_dir).and_then(|()| HostBackend::new(options.clone()));
     let mut on_host = check_step("host", &backend).await;
-    verdicts.push(passes(&on_host));
     for check in on_host.iter_mut().filter(|check| check.required) {
-        check.hint = hint(check.ok, "only needed where there is no Docker");
+        check.hint = hint(check.ok, "only needed for `--backend host`");
     }
     checks.extend(on_host);
 

@@ -211,7 +211,7 @@ fn what_is_meant_for_a_daemon_that_is_away_does_not_run_here() {
     };
     let said = away(&["run", "-f", "t.yaml", "--backend", "auto"]);
     assert!(said.stderr.contains("DOCKER_HOST selects this daemon"), "{}", said.stderr);
-    refused(&tenon, said, 3, "--backend host");
+    refused(&tenon, said, 3, "--backend containers");
     assert!(!trace.exists());
     assert!(away(&["doctor"]).stdout.contains("This machine cannot run pipelines yet."));
 }

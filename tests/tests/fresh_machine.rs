@@ -4,10 +4,12 @@ use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader};
 use std::path::Path;
 
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 use tenon_tests::containers::USER;
 use tenon_tests::docker::Daemon;
 use tenon_tests::{CommandOutput, KillOnPanic, Tenon, finish};
+
+use crate::resolvers::server::{Server, reply};
 
 const FALLBACK_NOTE: &str = "steps use the programs of this machine instead of their images";
 /// A registry at which nothing listens.
@@ -86,6 +88,51 @@ fn without_the_option_a_missing_image_fails_the_run() {
 }
 
 #[test]
+fn the_fallback_applies_to_a_blocked_registry_but_not_to_a_wrong_image() {
+    let registry = Server::start(|request| {
+        let refusal = |status, code: &str| {
+            let body = json!({"errors": [{"code": code, "message": code.to_lowercase()}]});
+            reply(status, body.to_string()).header("content-type", "application/json")
+        };
+        match request.path.split('/').nth(2) {
+            Some("missing") => refusal(404, "MANIFEST_UNKNOWN"),
+            Some("private") => refusal(403, "DENIED"),
+            Some("limited") => refusal(429, "TOOMANYREQUESTS"),
+            Some("blocked") => reply(403, "<html>Blocked</html>"),
+            _ => reply(200, "{}"),
+        }
+    });
+    let check = |tenon: Tenon, names: &[&str], falls_back: bool| {
+        let image = |name| format!("{}/{name}:1", registry.address());
+        let steps: Vec<_> =
+            names.iter().map(|name| json!({"image": image(name), "script": "true"})).collect();
+        let task = json!({
+            "apiVersion": "tekton.dev/v1",
+            "kind": "Task",
+            "metadata": {"name": "t"},
+            "spec": {"steps": steps},
+        });
+        let run = tenon.run(&task.to_string(), &["--host-fallback"]);
+        let outcome = (run.code == 0, run.stderr.contains(FALLBACK_NOTE));
+        assert_eq!(outcome, (falls_back, falls_back), "{names:?}: {run:?}");
+    };
+    let cases: [(&[&str], bool); 5] = [
+        (&["blocked"], true),
+        (&["limited"], true),
+        (&["missing"], false),
+        (&["private"], false),
+        (&["blocked", "missing"], false),
+    ];
+    std::thread::scope(|scope| {
+        for (names, falls_back) in cases {
+            for tenon in [Tenon::docker(), Tenon::containers()] {
+                scope.spawn(move || check(tenon, names, falls_back));
+            }
+        }
+    });
+}
+
+#[test]
 fn with_docker_and_a_registry_the_examples_use_their_image_and_need_no_namespaces() {
     let registry = std::env::var("TENON_TEST_REGISTRY").expect("the system tests have a registry");
     let tenon = with_examples(without_namespaces(Tenon::docker()));
@@ -157,11 +204,23 @@ fn the_cluster_of_the_readme_works_beside_a_docker_without_images() {
     assert!(run.stdout.contains("instead of their images"), "{run:?}");
 }
 
+fn without_docker_socket(tenon: Tenon) -> Tenon {
+    with_examples(tenon.wrapped_in(&["unshare", "--mount", "sh", "-c", WITHOUT_DOCKER, "sh"]))
+}
+
 #[test]
-fn an_agent_without_docker_tells_each_run_that_it_ignores_images() {
-    let hide_docker = ["unshare", "--mount", "sh", "-c", WITHOUT_DOCKER, "sh"];
-    let (notes, run) =
-        run_on_readme_cluster(&with_examples(Tenon::host().wrapped_in(&hide_docker)));
-    assert!(notes.contains("steps run on the host"), "{notes}");
+fn the_cluster_of_the_readme_works_without_docker_and_a_registry() {
+    let (notes, run) = run_on_readme_cluster(&without_docker_socket(Tenon::host()));
+    assert!(notes.contains(FALLBACK_NOTE), "{notes}");
     assert!(run.stdout.contains("instead of their images"), "{run:?}");
+}
+
+#[test]
+fn without_docker_the_agents_of_an_open_cluster_run_steps_in_their_images() {
+    let tenon = without_docker_socket(Tenon::containers());
+    // This stores the image for the agents, because the tests have no Docker Hub.
+    Tenon::containers().tenon(&["images", "pull", "--from", "docker", "busybox"]).expect(0);
+    let (notes, run) = run_on_readme_cluster(&tenon);
+    assert!(notes.contains("steps run on Tenon's own containers"), "{notes}");
+    assert!(!run.stdout.contains("instead of their images"), "{run:?}");
 }

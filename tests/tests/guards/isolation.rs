@@ -115,5 +115,4 @@ fn an_agent_of_a_secured_cluster_does_not_fall_back_to_the_host() {
     });
     let log = fs::read_to_string(&log).unwrap();
     assert!(log.contains("steps run on Tenon's own containers"), "{log}");
-    assert!(log.contains("`--backend host`"), "{log}");
 }

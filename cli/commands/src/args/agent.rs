@@ -87,9 +87,8 @@ pub struct AgentArgs {
           value_parser = clap::value_parser!(u32).range(..=1024), help_heading = CAPACITY)]
     pub shells: u32,
 
-    /// Where steps run: in Docker containers (docker), directly on this machine (host), on a
-    /// Kubernetes cluster (cluster), or in Docker if it is available and otherwise on this machine
-    /// (auto)
+    /// Where steps run: in Docker containers (docker), in Tenon's own containers (containers),
+    /// directly on this machine (host), or on a Kubernetes cluster (cluster)
     #[arg(long, value_enum, default_value = "auto", value_name = "BACKEND",
           help_heading = EXECUTION)]
     pub backend: BackendChoice,

@@ -45,14 +45,13 @@ pub struct DevUpArgs {
           value_parser = clap::value_parser!(u32).range(0..=32))]
     pub agents: u32,
 
-    /// Where steps run: in Docker containers (docker), directly on this machine (host), on a
-    /// Kubernetes cluster (cluster), or in Docker if it is available and otherwise on this machine
-    /// (auto)
+    /// Where steps run: in Docker containers (docker), in Tenon's own containers (containers),
+    /// directly on this machine (host), or on a Kubernetes cluster (cluster)
     #[arg(long, value_enum, default_value = "auto", value_name = "BACKEND")]
     pub backend: BackendChoice,
 
-    /// If the image busybox cannot be fetched, start the agents with the host backend, so that steps
-    /// use the programs of this machine and can read its files
+    /// If the registry of the image busybox is unreachable, start the agents with the host backend,
+    /// so that steps use the programs of this machine and can read its files
     #[arg(long)]
     pub host_fallback: bool,
 
