@@ -166,6 +166,7 @@ fn try_connector<T>(
     let (ownership, user_namespace) = detect_ownership();
     let request = Sandbox {
         user_namespace: ownership == Ownership::SingleId,
+        has_own_network: true,
         network_command: connector.command(),
         tap: connector.tap(),
         ..Sandbox::default()
