@@ -164,7 +164,7 @@ fn an_agent_does_not_use_its_copy_of_latest_without_an_answer_of_the_registry() 
         let spec = json!({"steps": [{"image": registry.image(), "imagePullPolicy": policy}]});
         let metadata = json!({"name": "t"});
         let task = json!({"apiVersion": "tekton.dev/v1", "kind": "Task", "metadata": metadata, "spec": spec});
-        fleet.run(&task.to_string(), &[])
+        fleet.run(&task.to_string(), &["-o", "json"])
     };
     assert_eq!(run_with("").expect(0).log(), ["v1"]);
     registry.publish(BLOCKED);
