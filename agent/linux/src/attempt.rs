@@ -45,9 +45,9 @@ use crate::codes;
 const LAUNCH_FAILED: i32 = 125;
 /// The interval between checks whether the entrypoint of a container has started.
 const ENTRYPOINT_POLL_INTERVAL: Duration = Duration::from_millis(2);
-/// The warning for each task of an agent whose host backend was selected automatically.
+/// The warning for each task of an agent whose host backend `--host-fallback` has selected.
 const IMAGES_IGNORED_WARNING: &str = "warning: the steps use the programs of the agent's machine \
-    instead of their images, because the agent has no Docker or no registry";
+    instead of their images, because the agent cannot reach a registry";
 
 /// The containers of one attempt, each created by a launcher process instead of a container engine.
 pub struct HostContainers<'a> {

@@ -228,7 +228,7 @@ pub enum PullPolicy {
     /// Asks the registry for the current image each time, even if the machine has the image.
     Always,
     /// The default for the tag `latest`. Like `IfNotPresent`, but asks the registry for the current
-    /// image if the agent has pulled its copy. If this fails, the copy is used with a warning.
+    /// image if the copy came from there. Without an answer, only a local run uses the copy.
     Refresh,
     /// Pulls the image only if the machine does not have it.
     IfNotPresent,

@@ -110,9 +110,8 @@ pub struct RunArgs {
     #[arg(long, value_name = "URL", help_heading = OUTPUT)]
     pub otlp_endpoint: Option<String>,
 
-    /// Where steps run: in Docker containers (docker), directly on this machine (host), on a
-    /// Kubernetes cluster (cluster), or in Docker if it is available and otherwise on this machine
-    /// (auto)
+    /// Where steps run: in Docker containers (docker), in Tenon's own containers (containers),
+    /// directly on this machine (host), or on a Kubernetes cluster (cluster)
     ///
     /// Runs with the label `tenon.dev/backend: cluster` use a Kubernetes cluster without this
     /// option, after you have run `tenon trust` in their project.
@@ -120,7 +119,7 @@ pub struct RunArgs {
           help_heading = EXECUTION)]
     pub backend: BackendChoice,
 
-    /// If an image of the run cannot be fetched, run all steps with the programs of this machine
+    /// If the registry of an image is unreachable, run all steps with the programs of this machine
     /// instead, and print the reason
     ///
     /// This is for trying Tenon without a registry. The steps can then read the files of this
@@ -328,7 +327,7 @@ impl CommandLineOptions {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum BackendChoice {
-    /// Docker if its daemon responds or is configured, for example with DOCKER_HOST. Otherwise containers or host
+    /// Docker if its daemon responds or is configured, for example with DOCKER_HOST. Otherwise containers
     Auto,
     /// Containers of Docker or Podman
     Docker,
