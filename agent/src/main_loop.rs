@@ -362,6 +362,7 @@ impl MainLoop {
             knows_output_orders: true,
             masks_late_secrets: true,
             limits_hosts: self.backend.can_limit_hosts(),
+            restricts_steps: true,
         }
     }
 

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use tenon_tekton::pod::HostPermission;
+use tenon_tekton::pod::{HostPermission, Pod};
 
 use crate::command::CancelMode;
 use crate::custom::{CustomKind, ExecutorStep};
@@ -163,6 +163,10 @@ pub struct Requirements {
     /// Whether the agent must be able to enforce a list of hosts.
     #[serde(skip)]
     pub limits_hosts: bool,
+    /// Whether the agent must know `recursiveReadOnly`, `supplementalGroupsPolicy` and limits for
+    /// `ephemeral-storage`.
+    #[serde(skip)]
+    pub restricts_steps: bool,
     /// What the attempt needs from the store of the cluster's files. The leader only sets it while the
     /// store fails; see [`crate::Engine::store_use`].
     #[serde(skip)]
@@ -196,6 +200,21 @@ pub struct Requirements {
     /// queue.
     #[serde(default)]
     pub priority: u8,
+}
+
+/// Returns the value of [`Requirements::restricts_steps`] for a Pod.
+pub(crate) fn restricts_steps(pod: &Pod) -> bool {
+    let steps = pod.steps.iter().map(|step| (&step.volume_mounts, &step.compute_resources));
+    let sidecars = pod.sidecars.iter().map(|one| (&one.volume_mounts, &one.compute_resources));
+    let policy =
+        pod.security_context.as_ref().and_then(|it| it.supplemental_groups_policy.as_deref());
+    policy == Some("Strict")
+        || steps.chain(sidecars).any(|(mounts, resources)| {
+            resources.limits.contains_key("ephemeral-storage")
+                || mounts
+                    .iter()
+                    .any(|mount| mount.recursive_read_only.as_deref() == Some("Enabled"))
+        })
 }
 
 /// How long an attempt waits for the agent that has its files.

@@ -40,6 +40,8 @@ pub enum PlacementObstacle {
     Layers,
     /// The agent cannot enforce the list of hosts of the attempt.
     HostList,
+    /// The agent would ignore a field that restricts the steps of the attempt.
+    Restriction,
     /// The agent does not accept any new attempts. Contains the reason.
     Closed(UnavailableReason),
     /// The attempt requests more CPU than the agent has in total.
@@ -98,6 +100,9 @@ pub(super) fn check_static_constraints(
     }
     if requirements.limits_hosts && agent.cannot_limit_hosts {
         return Err(PlacementObstacle::HostList);
+    }
+    if requirements.restricts_steps && agent.cannot_restrict_steps {
+        return Err(PlacementObstacle::Restriction);
     }
     if agent.on_request && !requests_host(requirements) {
         return Err(PlacementObstacle::Unasked);

@@ -211,6 +211,10 @@ fn refusal_message(
                 choose("needs", "need")
             )
         }
+        PlacementObstacle::Restriction => format!(
+            "{} a newer release for recursiveReadOnly, supplementalGroupsPolicy or ephemeral-storage",
+            choose("needs", "need")
+        ),
         PlacementObstacle::Layers => {
             format!(
                 "{} a newer release or a local Docker daemon for separate workspaces",

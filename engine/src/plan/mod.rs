@@ -96,6 +96,9 @@ pub struct Agent {
     pub cannot_save_layers: bool,
     /// Whether the agent is unable to enforce a list of hosts, because of its release or its backend.
     pub cannot_limit_hosts: bool,
+    /// Whether the agent's release would ignore `recursiveReadOnly`, `supplementalGroupsPolicy` and
+    /// limits for `ephemeral-storage`.
+    pub cannot_restrict_steps: bool,
     /// Whether the agent only gets attempts that explicitly request it. The scheduler sets this for
     /// agents that run steps without containers, if the cluster also has container agents.
     pub on_request: bool,

@@ -453,6 +453,7 @@ fn requirements_of(plan: &Plan, priority: u8) -> Requirements {
         affinity_to_files: FileAffinity::default(),
         saves_layers: false,
         limits_hosts: false,
+        restricts_steps: false,
         store_use: crate::work::StoreUse::None,
         lost_on: BTreeSet::new(),
         affinity: required_terms(&template.affinity),

@@ -270,6 +270,7 @@ impl LeaderDuties {
             cannot_restore: session.is_some_and(|it| it.hello.protocol < MIN_RESTORE_PROTOCOL),
             cannot_save_layers: session.is_some() && !offer.saves_layers,
             cannot_limit_hosts: session.is_some_and(|session| !session.hello.limits_hosts),
+            cannot_restrict_steps: session.is_some_and(|session| !session.hello.restricts_steps),
         });
         if record.is_some_and(|record| record.drain.is_some()) {
             self.draining.insert(name.to_owned());

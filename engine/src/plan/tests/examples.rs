@@ -449,3 +449,12 @@ fn the_most_recent_copy_of_a_cache_counts_more_than_the_images_that_an_agent_has
     let agents: Vec<&str> = placements.iter().map(|it| it.agent.as_str()).collect();
     assert_eq!(agents, ["c", "b", "c", "b", "a"]);
 }
+
+#[test]
+fn an_agent_that_would_ignore_a_restriction_does_not_get_the_task() {
+    let restricted = || Requirements { restricts_steps: true, ..needs() };
+    let older = || Agent { cannot_restrict_steps: true, ..agent("a", 4, 0) };
+    let input = snapshot(vec![older(), agent("b", 4, 3)], vec![waiting(1, restricted())]);
+    assert_eq!(placed(&plan(&input)), [(1, "b")]);
+    assert!(why(vec![older()], restricted()).contains("needs a newer release"));
+}
