@@ -37,7 +37,8 @@ pub struct Agent {
 
 impl Agent {
     /// Creates an agent. It does nothing until [`Agent::run`] or [`Agent::serve`] is called.
-    pub fn new(options: AgentOptions, backend: Arc<dyn Backend>) -> Agent {
+    pub fn new(mut options: AgentOptions, backend: Arc<dyn Backend>) -> Agent {
+        options.slots = options.slots.min(backend.max_tasks());
         let (departure, local_workspaces) = Default::default();
         Agent { options, backend, spool: None, guard: None, departure, local_workspaces }
     }

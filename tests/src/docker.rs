@@ -50,7 +50,7 @@ impl Daemon {
             .arg(path("exec"))
             .arg("--pidfile")
             .arg(path("pid"))
-            .args(["--iptables=false", "--ip-forward=false"])
+            .arg("--ip-forward=false")
             .args(options)
             .stdin(Stdio::null())
             .stdout(log.try_clone().unwrap())

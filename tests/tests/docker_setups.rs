@@ -2,8 +2,9 @@
 //! mapped user IDs, resource limits, proxies and mount options.
 
 use std::fs;
+use std::io::{BufRead as _, BufReader};
 use std::os::unix::fs::MetadataExt as _;
-use std::process::Command;
+use std::process::{Child, Command};
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -242,4 +243,92 @@ fn a_cancelled_step_gets_the_stop_signal_of_its_image() {
     finish(child).expect(130);
     let output = fs::read_to_string(&path).unwrap();
     assert!(output.contains("] stopping"), "{output}");
+}
+
+/// A task of a separate process, whose sidecar serves the word `marker`.
+struct ServingTask {
+    process: Child,
+    /// The address of the sidecar.
+    url: String,
+}
+
+impl ServingTask {
+    fn start(tenon: &Tenon) -> ServingTask {
+        let probe = json!({"readinessProbe": {"tcpSocket": {"port": 8099}, "periodSeconds": 1}});
+        let server = "echo marker > /tmp/index.html; exec httpd -f -p 8099 -h /tmp";
+        let script = "ip -4 -o addr show eth0 | sed 's/.*inet //; s,/.*,:8099,'; sleep 600";
+        let (sidecar, step) = (step("web", server, &probe), step("wait", script, &json!({})));
+        let spec = json!({"taskSpec": {"sidecars": [sidecar], "steps": [step]}});
+        tenon.file("serving.yaml", &task_run(&spec));
+        let mut process =
+            tenon.command(&["run", "-f", "serving.yaml", "-o", "json"]).spawn().unwrap();
+        let lines = BufReader::new(process.stdout.as_mut().unwrap()).lines().map_while(Result::ok);
+        let mut events = lines.map(|line| serde_json::from_str::<Value>(&line).unwrap());
+        let event = events.find(|event| event["kind"] == "step-log").unwrap();
+        ServingTask { url: event["line"].as_str().unwrap().to_owned(), process }
+    }
+
+    /// Returns a script that prints the sidecar's response, or `unreachable`.
+    fn request(&self) -> String {
+        format!("timeout 2 wget -qO- {} 2> /dev/null || echo unreachable", self.url)
+    }
+}
+
+impl Drop for ServingTask {
+    fn drop(&mut self) {
+        self.process.kill().unwrap();
+        self.process.wait().unwrap();
+    }
+}
+
+#[test]
+fn tasks_are_isolated_without_filtering_the_bridges_of_the_machine() {
+    const FILTER: &str = "/proc/sys/net/bridge/bridge-nf-call-iptables";
+    let daemon = Daemon::start();
+    daemon.copy_image("busybox");
+    let on_machine = |script: &str| {
+        let args = ["--net", "--target", &daemon.pid().to_string(), "sh", "-ec", script];
+        let output = Command::new("nsenter").args(args).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    };
+    // Earlier releases have created this network.
+    daemon.says(&[
+        "network",
+        "create",
+        "-o",
+        "com.docker.network.bridge.enable_icc=false",
+        "tenon",
+    ]);
+    on_machine(&format!("echo 0 > {FILTER}; echo 1 > /proc/sys/net/ipv4/ip_forward"));
+    let tenon = Tenon::docker().with_env("DOCKER_HOST", &daemon.host());
+
+    let serving = ServingTask::start(&tenon);
+    for _ in 0..2 {
+        assert_eq!(run_step(&tenon, &serving.request(), &json!({}), &[]).log(), ["unreachable"]);
+    }
+
+    assert_eq!(on_machine(&format!("cat {FILTER}")), "0\n");
+    let networks = daemon.says(&["network", "ls", "--filter=type=custom", "--format={{.Name}}"]);
+    assert_eq!(networks.lines().count(), 2, "the third task reuses a network: {networks}");
+    assert!(networks.lines().all(|name| name != "tenon"), "{networks}");
+}
+
+#[test]
+fn without_a_firewall_a_task_waits_for_that_of_another_process() {
+    let daemon = Daemon::start_with(&["--iptables=false"], &[]);
+    daemon.copy_image("busybox");
+    let tenon = Tenon::docker().with_env("DOCKER_HOST", &daemon.host());
+    let serving = ServingTask::start(&tenon);
+
+    let spec = json!({"taskSpec": {"steps": [step("read", &serving.request(), &json!({}))]}});
+    tenon.file("reader.yaml", &task_run(&spec));
+    let mut reader = tenon.command(&["run", "-f", "reader.yaml", "-o", "json"]).spawn().unwrap();
+    let mut notes = BufReader::new(reader.stderr.as_mut().unwrap()).lines().map_while(Result::ok);
+    assert!(notes.any(|line| line.contains("tasks run one at a time")));
+    assert!(notes.any(|line| line.contains("waiting for the container")));
+
+    // The waiting task removes the containers of the killed process.
+    drop(serving);
+    assert_eq!(finish(reader).expect(0).log(), ["unreachable"]);
 }

@@ -107,6 +107,8 @@ pub struct DockerContainers<'a> {
     relay: Option<RelayConnection>,
     /// The settings for a user's shell, or `None` if the containers run normal steps.
     interactive: Option<InteractiveSettings>,
+    /// Whether the attempt is a test step of the self-check.
+    is_test_step: bool,
 }
 
 /// The settings of the container in which a user's shell runs.
@@ -154,7 +156,13 @@ impl<'a> DockerContainers<'a> {
             ended_before_restart: Vec::new(),
             relay: None,
             interactive: None,
+            is_test_step: false,
         }
+    }
+
+    /// Like [`DockerContainers::new`], for a test step of the self-check.
+    pub fn for_test_step(backend: &'a DockerBackend, attempt: Attempt<'a>) -> DockerContainers<'a> {
+        DockerContainers { is_test_step: true, ..DockerContainers::new(backend, attempt) }
     }
 
     /// Returns whether the containers are kept after the end of the attempt, so that the user can
@@ -311,7 +319,8 @@ impl Containers for DockerContainers<'_> {
     }
 
     async fn task_networks(&self) -> Vec<AddressRange> {
-        network::list_task_addresses(&self.backend.docker).await
+        let machine = (!self.backend.is_podman).then_some(&self.backend.machine);
+        network::list_task_addresses(&self.backend.docker, machine).await
     }
 
     fn has_images(&self) -> bool {

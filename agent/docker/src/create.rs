@@ -12,6 +12,7 @@ use tenon_task::shell::TerminalSize;
 
 use super::error_output;
 use super::images::Image;
+use super::network::DEFAULT_MODE;
 
 /// The mount point for volumes that a container mounts only to keep their content alive for other
 /// containers.
@@ -20,10 +21,10 @@ const HELD_VOLUMES_DIR: &str = "/tekton/.volumes";
 /// The network that a container uses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Network {
-    /// The container has its own network namespace, which is connected to this network of the daemon.
+    /// The container has its own network namespace, which is connected to a network of the daemon.
     /// The other containers of the attempt can join it. It also provides the host name and the hosts
     /// file.
-    Own { mode: String, dns_options: Vec<String> },
+    Own,
     /// Like `Own`, but with nothing except a loopback interface.
     Disconnected,
     /// The container joins the network of the container with this name.
@@ -87,6 +88,18 @@ pub fn pause_container(
     body.working_dir = Some("/".to_owned());
     apply_permissions(body.host_config.get_or_insert_default(), &no_permissions());
     body
+}
+
+/// Returns whether a container would be connected to the daemon's default network.
+pub fn needs_network(body: &ContainerCreateBody) -> bool {
+    body.host_config.as_ref().and_then(|host| host.network_mode.as_deref()) == Some(DEFAULT_MODE)
+}
+
+/// Connects a container to a network of the daemon instead of the default one.
+pub fn connect(body: &mut ContainerCreateBody, network: &str, dns_options: &[String]) {
+    let host = body.host_config.get_or_insert_default();
+    host.network_mode = Some(network.to_owned());
+    host.dns_options = unless_empty(true, dns_options);
 }
 
 /// Makes a container join the IPC namespace and `/dev/shm` of the container `owner`. Without an
@@ -183,13 +196,13 @@ fn base(
     labels: HashMap<String, String>,
     entrypoint: &[&str],
 ) -> ContainerCreateBody {
-    let has_dns = matches!(network, Network::Own { .. });
+    let has_dns = *network == Network::Own;
     let is_disconnected = *network == Network::Disconnected;
     let is_owner = has_dns || is_disconnected;
     let host = HostConfig {
         log_config: Some(error_output::log_config()),
         network_mode: Some(match network {
-            Network::Own { mode, .. } => mode.clone(),
+            Network::Own => DEFAULT_MODE.to_owned(),
             Network::Disconnected => "none".to_owned(),
             Network::Join(owner) => format!("container:{owner}"),
             Network::Host => "host".to_owned(),
@@ -199,10 +212,7 @@ fn base(
         extra_hosts: is_owner.then(|| extra_hosts(pod)),
         dns: unless_empty(has_dns, &pod.dns.nameservers),
         dns_search: unless_empty(has_dns, &pod.dns.searches),
-        dns_options: match network {
-            Network::Own { dns_options, .. } => unless_empty(true, dns_options),
-            _ => None,
-        },
+        dns_options: unless_empty(has_dns, &pod.dns.options),
         // Unlike Docker, Podman would not let every user listen on a named port such as 22.
         sysctls: is_disconnected.then(|| {
             HashMap::from([("net.ipv4.ip_unprivileged_port_start".to_owned(), "0".to_owned())])

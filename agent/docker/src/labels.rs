@@ -21,6 +21,9 @@ pub const KEY: &str = "tenon.key";
 /// The label with the name of the container in its Pod, such as `step-build`, `sidecar-db` or
 /// `pause`.
 pub const CONTAINER: &str = "tenon.container";
+/// The label of the networks that tasks reuse, and of the container that connects an attempt to a
+/// network. Its value is the name of the network.
+pub const NETWORK: &str = "tenon.network";
 
 /// Returns the labels by which the agent finds a container again.
 pub fn labels(

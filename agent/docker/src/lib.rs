@@ -31,12 +31,14 @@ mod memory_volumes;
 mod monitor;
 mod native;
 mod network;
+mod network_pool;
 mod pinned_mounts;
 mod processes;
 pub mod registry;
 mod remote;
 mod sidecar;
 mod ssh;
+mod subnets;
 mod tree;
 mod user_mapping;
 
@@ -47,6 +49,7 @@ mod stored_formats;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 
 use bollard::Docker;
@@ -77,6 +80,7 @@ pub use freeze::freeze_all;
 use images::Images;
 pub use lending::share_directory;
 use monitor::DaemonMonitor;
+use network_pool::NetworkPool;
 use remote::RemoteFiles;
 use user_mapping::UserMapping;
 
@@ -106,8 +110,11 @@ pub struct DockerBackend {
     user_mapping: UserMapping,
     known_users: attempt::caches::KnownUsers,
     orphans: Mutex<Orphans>,
-    /// Makes concurrent attempts create the shared network only once.
-    network_lock: tokio::sync::Mutex<()>,
+    networks: NetworkPool,
+    /// Whether the daemon could not separate networks at the time of the connection.
+    lacks_firewall: bool,
+    /// Whether the owner of this process has been told why tasks run one at a time.
+    has_explained_turns: AtomicBool,
 }
 
 impl DockerBackend {
@@ -133,11 +140,17 @@ impl DockerBackend {
             ),
         })?;
         options.data_dir = data_dir;
-        let (file_access, is_podman, machine) = tokio::join!(
+        let (file_access, is_podman, machine, networks) = tokio::join!(
             file_access::detect(&docker, &options.data_dir),
             is_podman(&docker),
-            docker.info()
+            docker.info(),
+            network::list(&docker)
         );
+        // Each task checks the networks again, and reports an error.
+        let networks = networks.ok().filter(|_| !is_podman).unwrap_or_default();
+        network::remove_obsolete(&docker, &networks).await;
+        let lacks_firewall =
+            network::find_default_bridge(&networks).is_some_and(|it| !network::has_firewall(it));
         let file_access = file_access?;
         // Files that are copied to the daemon are not executed in the agent's directory.
         if file_access != FileAccess::Apart {
@@ -159,7 +172,9 @@ impl DockerBackend {
         Ok(DockerBackend {
             images: Images::new(docker.clone(), &options),
             orphans: Mutex::default(),
-            network_lock: tokio::sync::Mutex::default(),
+            networks: NetworkPool::default(),
+            lacks_firewall,
+            has_explained_turns: AtomicBool::new(false),
             known_users: Default::default(),
             tree_remover: tree::TreeRemover::new(
                 docker.clone(),
@@ -201,6 +216,12 @@ impl DockerBackend {
     /// connecting to a container's IP address could reach an unrelated container of another daemon.
     fn may_share_network(&self) -> bool {
         self.remote_files.is_none() && self.user_mapping != UserMapping::Rootless
+    }
+
+    /// Returns whether the owner of a container has ended, so that the container can be removed.
+    fn is_dead(&self, owner: &str) -> bool {
+        self.options.owner.outlives(owner)
+            && (self.remote_files.is_none() || is_of_this_machine(owner))
     }
 
     fn runs_dir(&self) -> PathBuf {
@@ -318,6 +339,10 @@ impl Backend for DockerBackend {
         self.remote_files.is_none()
     }
 
+    fn max_tasks(&self) -> usize {
+        if self.lacks_firewall { 1 } else { usize::MAX }
+    }
+
     fn prepare<'a>(&'a self, run: &'a RunSpec) -> BoxFuture<'a, Result<(), BackendError>> {
         Box::pin(async move {
             self.tree_remover.prepare().await;
@@ -352,7 +377,7 @@ impl Backend for DockerBackend {
         let attempt = task.attempt.as_ref()?;
         Some(Box::pin(async move {
             let options = test_options(&self.options);
-            let make = |attempt| DockerContainers::new(self, attempt);
+            let make = |attempt| DockerContainers::for_test_step(self, attempt);
             let outcome = runner::run(&options, task, sink, cancel, make).await;
             if let Ok(dir) = PodDir::of(&options.data_dir, &attempt_key(attempt)) {
                 self.remove_directories(&dir).await;
@@ -516,9 +541,7 @@ impl Backend for DockerBackend {
             let label = labels::OWNER.to_owned();
             let me = &self.options.owner;
             let own = me.name();
-            let is_dead = |owner: &str| {
-                me.outlives(owner) && (self.remote_files.is_none() || is_of_this_machine(owner))
-            };
+            let is_dead = |owner: &str| self.is_dead(owner);
             // Helper containers of an earlier process of this agent are no longer needed.
             let dead = |owner: &str, is_helper: bool| is_dead(owner) || is_helper && owner == own;
             let containers = self.remove_containers(label, dead).await?

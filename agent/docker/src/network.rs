@@ -1,123 +1,122 @@
-//! The networks that keep tasks from reaching each other.
+//! Creates and removes the networks that keep tasks from reaching each other.
 //!
-//! On Docker, all tasks share one network in which containers cannot communicate. Creating and
-//! removing a network takes half as long as a whole container, so this network stays, like the
-//! daemon's default bridge. Podman has no such option, but creates networks quickly. There, each
-//! attempt has a network of its own, with the same labels and lifetime as its containers.
+//! Each running task has a network to itself, which the engine's firewall separates from the others.
+//! Podman creates networks quickly, so they have the same labels and lifetime as the containers of
+//! an attempt. Docker's networks are [reused](crate::network_pool).
+//!
+//! No network has the option `enable_icc=false`. For that option, Docker turns on the kernel's
+//! `bridge-nf-call-iptables`, and its firewall then drops the traffic of all other bridges.
 
 use std::collections::HashMap;
 
-use bollard::Docker;
 use bollard::errors::Error;
-use bollard::models::{Ipam, IpamConfig, NetworkCreateRequest, SystemInfo};
-use bollard::query_parameters::{InspectNetworkOptions, ListNetworksOptionsBuilder};
+use bollard::models::{Ipam, IpamConfig, Network, NetworkCreateRequest, SystemInfo};
+use bollard::query_parameters::ListNetworksOptionsBuilder;
+use bollard::{ClientVersion, Docker};
 use tenon_task::policy::AddressRange;
 
+use crate::subnets::{self, Subnet};
 use crate::{error, labels};
 
-/// The name of the network that all tasks share on Docker.
-const SHARED_NETWORK: &str = "tenon";
 /// The name of the daemon's default network.
-const DEFAULT_BRIDGE: &str = "bridge";
+pub const DEFAULT_BRIDGE: &str = "bridge";
 /// The network mode that selects the default network.
 pub const DEFAULT_MODE: &str = "default";
-
-/// The addresses of the shared network if the daemon's usual ranges may be in use. It is small, so
-/// that it is unlikely to hide other machines.
-const SMALL_SUBNET: &str = "10.214.0.0/22";
+/// The name of the network that all tasks of earlier releases have shared.
+const OBSOLETE_NETWORK: &str = "tenon";
 /// The path of Podman's own operation for creating a network.
 const PODMAN_CREATE_PATH: &str = "/v4.0.0/libpod/networks/create";
+/// The API of Docker 27, the first release whose firewall separates IPv6 networks by default.
+const IPV6_VERSION: ClientVersion = ClientVersion { major_version: 1, minor_version: 46 };
 
-/// The option that lets the containers of a network reach each other.
 const ICC_OPTION: &str = "com.docker.network.bridge.enable_icc";
-/// The options of the default bridge that the shared network needs too.
-const INHERITED_OPTIONS: [&str; 3] = [
-    "com.docker.network.driver.mtu",
-    "com.docker.network.bridge.enable_ip_masquerade",
-    "com.docker.network.host_ipv4",
-];
+const MASQUERADE_OPTION: &str = "com.docker.network.bridge.enable_ip_masquerade";
+/// The options of the default bridge that the networks of tasks need too.
+const INHERITED_OPTIONS: [&str; 2] =
+    ["com.docker.network.driver.mtu", "com.docker.network.host_ipv4"];
 
 type Options = HashMap<String, String>;
 
-fn isolates_containers(options: Option<&Options>) -> bool {
-    options.and_then(|options| options.get(ICC_OPTION)).is_some_and(|value| value == "false")
+fn option<'a>(network: &'a Network, name: &str) -> Option<&'a str> {
+    network.options.as_ref()?.get(name).map(String::as_str)
 }
 
-/// Returns the network mode for the tasks of a Docker daemon, and creates the shared network if it
-/// is missing. The error says why tasks cannot be isolated.
-pub async fn ensure_shared(docker: &Docker, machine: &SystemInfo) -> Result<String, String> {
-    let failed = |error: Error| error::error_message(&error);
-    let inspected = docker.inspect_network(DEFAULT_BRIDGE, None::<InspectNetworkOptions>);
-    let (bridge, shared) = tokio::join!(inspected, find_shared(docker));
-    let bridge = match bridge {
-        Ok(bridge) if !isolates_containers(bridge.options.as_ref()) => bridge,
-        // The daemon's owner has already isolated all containers, or has given them no network.
-        Ok(_) => return Ok(DEFAULT_MODE.to_owned()),
-        Err(error) if error::http_status(&error) == Some(404) => return Ok(DEFAULT_MODE.to_owned()),
-        Err(error) => return Err(failed(error)),
-    };
-    if let Some(id) = shared? {
-        return Ok(id);
-    }
-    let subnets = bridge.ipam.and_then(|ipam| ipam.config).into_iter().flatten();
-    let has_usual_subnet = subnets.filter_map(|it| it.subnet).any(|it| is_usual_subnet(&it));
-    let has_pools = machine.default_address_pools.as_ref().is_some_and(|pools| !pools.is_empty());
-    // An owner who has moved the default bridge probably uses Docker's ranges for something else.
-    let ipam = (!has_usual_subnet && !has_pools).then(|| Ipam {
-        config: Some(vec![IpamConfig {
-            subnet: Some(SMALL_SUBNET.to_owned()),
-            ..IpamConfig::default()
-        }]),
-        ..Ipam::default()
-    });
-    let mut options = bridge.options.unwrap_or_default();
+fn has_label(network: &Network, label: &str) -> bool {
+    network.labels.as_ref().is_some_and(|labels| labels.contains_key(label))
+}
+
+/// Returns the address ranges of a network in CIDR notation.
+pub fn ranges(network: &Network) -> impl Iterator<Item = &str> {
+    let configs = network.ipam.iter().flat_map(|ipam| ipam.config.iter().flatten());
+    configs.filter_map(|config| config.subnet.as_deref())
+}
+
+/// Returns all networks of the daemon.
+pub async fn list(docker: &Docker) -> Result<Vec<Network>, Error> {
+    docker.list_networks(Some(ListNetworksOptionsBuilder::default().build())).await
+}
+
+/// Returns the default bridge, or `None` if the daemon gives containers no network.
+pub fn find_default_bridge(networks: &[Network]) -> Option<&Network> {
+    networks.iter().find(|network| network.name.as_deref() == Some(DEFAULT_BRIDGE))
+}
+
+/// Returns whether Docker has a firewall that separates its networks. Its API does not report
+/// `"iptables": false`, but that setting turns off the masquerading of the default bridge.
+pub fn has_firewall(default_bridge: &Network) -> bool {
+    option(default_bridge, MASQUERADE_OPTION) != Some("false")
+}
+
+/// Returns whether tasks can use a network: Tenon has created it with the daemon's current settings.
+pub fn is_reusable(network: &Network, default_bridge: &Network) -> bool {
+    has_label(network, labels::NETWORK)
+        && INHERITED_OPTIONS
+            .iter()
+            .all(|name| option(network, name) == option(default_bridge, name))
+}
+
+/// Creates a network that tasks can reuse on Docker. Without a subnet, the daemon chooses one.
+pub async fn create_reusable(
+    docker: &Docker,
+    name: &str,
+    subnet: Option<Subnet>,
+    default_bridge: &Network,
+) -> Result<(), Error> {
+    let mut options = default_bridge.options.clone().unwrap_or_default();
     options.retain(|name, _| INHERITED_OPTIONS.contains(&name.as_str()));
-    options.insert(ICC_OPTION.to_owned(), "false".to_owned());
+    let config = subnet.map(|it| IpamConfig { subnet: Some(it.to_string()), ..Default::default() });
     let request = |enable_ipv6| NetworkCreateRequest {
-        name: SHARED_NETWORK.to_owned(),
+        name: name.to_owned(),
+        labels: Some(HashMap::from([(labels::NETWORK.to_owned(), name.to_owned())])),
         options: Some(options.clone()),
-        enable_ipv6,
-        ipam: ipam.clone(),
+        enable_ipv6: Some(enable_ipv6),
+        ipam: config.clone().map(|config| Ipam { config: Some(vec![config]), ..Ipam::default() }),
         ..NetworkCreateRequest::default()
     };
-    let mut created = docker.create_network(request(bridge.enable_ipv6)).await;
-    if created.is_err() && bridge.enable_ipv6 == Some(true) {
-        // Before Docker 27, a network gets no IPv6 addresses by itself.
-        created = docker.create_network(request(None)).await;
+    let has_ipv6 =
+        default_bridge.enable_ipv6 == Some(true) && docker.client_version() >= IPV6_VERSION;
+    if has_ipv6 && docker.create_network(request(true)).await.is_ok() {
+        return Ok(());
     }
-    // Another process may have created the network at the same time. Before Docker 25, both succeed.
-    match (find_shared(docker).await?, created) {
-        (Some(oldest), Ok(created)) if created.id != oldest => {
-            let _ = docker.remove_network(&created.id).await;
-            Ok(oldest)
-        }
-        (Some(id), _) => Ok(id),
-        (None, created) => created.map(|created| created.id).map_err(failed),
-    }
+    docker.create_network(request(false)).await.map(drop)
 }
 
-/// Returns whether a subnet is one that Docker chooses by itself.
-fn is_usual_subnet(subnet: &str) -> bool {
-    subnet.starts_with("172.") && subnet.ends_with(".0.0/16")
-}
-
-/// Returns the ID of the oldest network with the name of the shared one.
-async fn find_shared(docker: &Docker) -> Result<Option<String>, String> {
-    let filters = HashMap::from([("name", vec![SHARED_NETWORK])]);
-    let options = ListNetworksOptionsBuilder::default().filters(&filters).build();
-    let mut found =
-        docker.list_networks(Some(options)).await.map_err(|it| error::error_message(&it))?;
-    found.retain(|network| network.name.as_deref() == Some(SHARED_NETWORK));
-    match found.into_iter().min_by_key(|network| (network.created.clone(), network.id.clone())) {
-        Some(network) if !isolates_containers(network.options.as_ref()) => {
-            Err(format!("the network {SHARED_NETWORK} lacks the option {ICC_OPTION}=false"))
+/// Removes the network of earlier releases, with which each start of the daemon would turn on
+/// `bridge-nf-call-iptables`. The daemon keeps it while containers use it.
+pub async fn remove_obsolete(docker: &Docker, networks: &[Network]) {
+    let obsolete = networks.iter().filter(|network| {
+        network.name.as_deref() == Some(OBSOLETE_NETWORK)
+            && option(network, ICC_OPTION) == Some("false")
+    });
+    for id in obsolete.filter_map(|network| network.id.as_deref()) {
+        if let Err(error) = docker.remove_network(id).await {
+            tracing::debug!(%error, "cannot remove the network {OBSOLETE_NETWORK} yet");
         }
-        network => Ok(network.and_then(|network| network.id)),
     }
 }
 
 /// Creates the network of one attempt on Podman. The error says why this is impossible.
-pub async fn create_own(docker: &Docker, name: &str, labels: Options) -> Result<String, String> {
+pub async fn create_own(docker: &Docker, name: &str, labels: Options) -> Result<(), String> {
     let request = NetworkCreateRequest {
         name: name.to_owned(),
         labels: Some(labels),
@@ -136,7 +135,7 @@ pub async fn create_own(docker: &Docker, name: &str, labels: Options) -> Result<
     });
     match podman.create_network(request).await {
         // The successful response has other keys than Docker's.
-        Ok(_) | Err(Error::JsonDataError { .. }) => Ok(name.to_owned()),
+        Ok(_) | Err(Error::JsonDataError { .. }) => Ok(()),
         Err(error) => Err(error::error_message(&error)),
     }
 }
@@ -156,14 +155,25 @@ pub async fn remove_own(docker: &Docker, label: &str, is_selected: impl Fn(&str)
     removed
 }
 
-/// Returns the addresses of the networks in which tasks can run.
-pub async fn list_task_addresses(docker: &Docker) -> Vec<AddressRange> {
-    let options = ListNetworksOptionsBuilder::default().build();
-    let mut networks = docker.list_networks(Some(options)).await.unwrap_or_default();
+/// Returns whether any attempt has a network of its own on Podman.
+pub async fn has_own_networks(docker: &Docker) -> bool {
+    list(docker).await.unwrap_or_default().iter().any(|network| has_label(network, labels::KEY))
+}
+
+/// Returns the addresses of the networks in which tasks can run. With the settings of a Docker
+/// daemon, they include the networks that do not exist yet.
+pub async fn list_task_addresses(
+    docker: &Docker,
+    machine: Option<&SystemInfo>,
+) -> Vec<AddressRange> {
+    let mut networks = list(docker).await.unwrap_or_default();
     networks.retain(|network| {
-        matches!(network.name.as_deref(), Some(SHARED_NETWORK | DEFAULT_BRIDGE))
-            || network.labels.as_ref().is_some_and(|labels| labels.contains_key(labels::KEY))
+        matches!(network.name.as_deref(), Some(OBSOLETE_NETWORK | DEFAULT_BRIDGE))
+            || has_label(network, labels::KEY)
+            || has_label(network, labels::NETWORK)
     });
-    let subnets = networks.into_iter().filter_map(|network| network.ipam?.config).flatten();
-    subnets.filter_map(|subnet| subnet.subnet?.parse().ok()).collect()
+    let possible = machine.into_iter().flat_map(|machine| subnets::for_tasks(machine, 0));
+    let existing = networks.iter().flat_map(ranges).map(str::to_owned);
+    let all = existing.chain(possible.map(|subnet| subnet.to_string()));
+    all.filter_map(|range| range.parse().ok()).collect()
 }

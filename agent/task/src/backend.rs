@@ -45,6 +45,11 @@ pub trait Backend: Send + Sync {
         false
     }
 
+    /// Returns the number of tasks that the backend can keep apart if they run at the same time.
+    fn max_tasks(&self) -> usize {
+        usize::MAX
+    }
+
     /// Creates the resources shared by all attempts of a run, such as the run's directory. The
     /// agent calls this before each attempt, so it is idempotent.
     fn prepare<'a>(&'a self, run: &'a RunSpec) -> BoxFuture<'a, Result<(), BackendError>>;

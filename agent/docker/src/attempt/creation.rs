@@ -134,7 +134,7 @@ impl DockerContainers<'_> {
         let labels = self.labels(PIN_CONTAINER);
         self.pinned.pin_directories(&self.backend.docker, labels, daemon_path).await?;
         let uses_host_users = self.backend.must_use_host_users(plan);
-        let own_network = self.connect_network(plan).await;
+        let own_network = self.select_network(plan);
         if let Some(pause) = &self.pause {
             // The image of a task could block the start of this container.
             let image = remote::image::ensure(&self.backend.docker).await;
@@ -151,7 +151,7 @@ impl DockerContainers<'_> {
             if uses_host_users {
                 create::use_host_users(&mut body);
             }
-            self.create_one(pause, body).await?;
+            self.create_network_owner(plan, pause, body).await?;
         }
         let owner = match self.holder {
             Some(owner) => plan.containers().nth(owner).map(|step| self.name(&step.container)),
@@ -199,7 +199,7 @@ impl DockerContainers<'_> {
         let to_make = bodies.iter_mut().map(|(_, body)| body);
         let borrowers = self.backend.add_borrowers(plan, images, to_make).await;
         let granted = self.backend.grant_access(&borrowers, self.attempt.sink);
-        let (ids, ()) = tokio::join!(self.create_containers(bodies), granted);
+        let (ids, ()) = tokio::join!(self.create_containers(plan, bodies), granted);
         for ((id, one), image) in ids?.into_iter().zip(plan.containers()).zip(images) {
             self.containers.push(DockerContainer::new(id, one, image));
         }
@@ -209,13 +209,14 @@ impl DockerContainers<'_> {
     /// Creates containers from their names and requests. Returns their IDs in the same order.
     async fn create_containers(
         &self,
+        plan: &PodPlan,
         mut bodies: Vec<(String, ContainerCreateBody)>,
     ) -> Result<Vec<String>, Failure> {
         // The daemon only creates a container if the owner of its namespaces exists.
         let mut owner = None;
         if let Some(index) = self.holder {
             let (name, body) = bodies.remove(index);
-            owner = Some((index, self.create_one(&name, body).await?));
+            owner = Some((index, self.create_network_owner(plan, &name, body).await?));
         }
         let rest = bodies.into_iter();
         let rest = rest.map(|(name, body)| async move { self.create_one(&name, body).await });
@@ -226,7 +227,11 @@ impl DockerContainers<'_> {
         Ok(ids)
     }
 
-    async fn create_one(&self, name: &str, body: ContainerCreateBody) -> Result<String, Failure> {
+    pub(super) async fn create_one(
+        &self,
+        name: &str,
+        body: ContainerCreateBody,
+    ) -> Result<String, Failure> {
         let options = CreateContainerOptionsBuilder::default().name(name).build();
         match self.backend.docker.create_container(Some(options), body).await {
             Ok(created) => Ok(created.id),
