@@ -21,7 +21,7 @@ use tenon_task::clock::now_ms;
 use tenon_task::failure::Failure;
 use tenon_task::image_resolution::ImageIdentity;
 use tenon_task::lending::OwnershipHelper as _;
-use tenon_task::pod::{DefaultEnv, PodPlan, READY_CONTENT, VisibleFiles};
+use tenon_task::pod::{DefaultEnv, PodPlan, READY_CONTENT, StorageLimit, VisibleFiles};
 use tenon_task::policy::AddressRange;
 use tenon_task::probe::SidecarAccess;
 use tenon_task::record::{ContainerDetails, RecordFile};
@@ -46,6 +46,7 @@ pub(super) mod caches;
 mod connection;
 mod creation;
 mod events;
+mod groups;
 mod remove;
 mod shell;
 mod start_failures;
@@ -283,13 +284,15 @@ impl Containers for DockerContainers<'_> {
     }
 
     async fn written_bytes(&self) -> u64 {
-        let measure = async |container: &DockerContainer| {
-            let options = InspectContainerOptions { size: true };
-            let found = self.backend.docker.inspect_container(&container.id, Some(options)).await;
-            u64::try_from(found.ok()?.size_rw?).ok()
-        };
-        let sizes = futures_util::future::join_all(self.containers.iter().map(measure)).await;
-        sizes.into_iter().flatten().fold(0, u64::saturating_add)
+        let sizes = join_all((0..self.containers.len()).map(|index| self.changed_bytes(index)));
+        sizes.await.into_iter().fold(0, u64::saturating_add)
+    }
+
+    async fn changed_bytes(&self, index: usize) -> u64 {
+        let options = Some(InspectContainerOptions { size: true });
+        let found =
+            self.backend.docker.inspect_container(&self.containers[index].id, options).await;
+        found.ok().and_then(|found| u64::try_from(found.size_rw?).ok()).unwrap_or(0)
     }
 
     async fn find_user_directories(&self, wanted: Vec<PathBuf>) -> Vec<PathBuf> {
@@ -340,6 +343,11 @@ impl Containers for DockerContainers<'_> {
     }
 
     async fn prepare(&mut self, plan: &PodPlan) -> Result<SavedImages, Failure> {
+        if plan.storage_limit.is_some() && self.backend.remote_files.is_some() {
+            let why = "the agent cannot measure files on the Docker daemon's machine; run the \
+                       agent on that machine, or remove the limit";
+            return Err(StorageLimit::refusal(why).into());
+        }
         let images = self.wait_for_images(plan).await?;
         if has_cached_result(plan, images.iter().map(Image::identity)) {
             return Err(Failure::Known);
@@ -356,6 +364,7 @@ impl Containers for DockerContainers<'_> {
     }
 
     async fn create(&mut self, plan: &PodPlan, saved: SavedImages) -> Result<(), Failure> {
+        let plan = &*self.backend.add_inner_mounts(plan)?;
         self.find_pinned_mounts(plan);
         self.pinned.pin_files(self.backend.remote_files.is_some())?;
         let helper = self.copy_to_daemon(plan).await?;
@@ -370,7 +379,7 @@ impl Containers for DockerContainers<'_> {
     async fn find(&mut self, plan: &PodPlan, saved: SavedImages) -> Result<Vec<bool>, Failure> {
         self.created = true;
         self.choose_network(plan);
-        self.find_pinned_mounts(plan);
+        self.find_pinned_mounts(self.backend.add_inner_mounts(plan).as_deref().unwrap_or(plan));
         let names: Vec<String> = plan.containers().map(|it| self.name(&it.container)).collect();
         let found = join_all(names.iter().map(|name| {
             let none = None::<InspectContainerOptions>;

@@ -251,7 +251,8 @@ fn extra_hosts(pod: &PodPlan) -> Vec<String> {
     hosts
 }
 
-fn user(identity: &Identity, image: &Image) -> Option<String> {
+/// Returns the user and group that a container gets, or `None` for those of its image.
+pub fn user(identity: &Identity, image: &Image) -> Option<String> {
     match (identity.user, identity.group) {
         (None, None) => None,
         (Some(user), None) => Some(user.to_string()),

@@ -34,6 +34,7 @@ mod network;
 mod network_pool;
 mod pinned_mounts;
 mod processes;
+mod read_only_mounts;
 pub mod registry;
 mod remote;
 mod sidecar;

@@ -19,7 +19,7 @@ use tenon_task::cache_support::{CacheSupport as _, IdMapping};
 use tenon_task::failure::Failure;
 use tenon_task::image_resolution::ImageIdentity;
 use tenon_task::lending::OwnershipHelper as _;
-use tenon_task::pod::{self, DefaultEnv, PodPlan, SPEC_FILE, VisibleFiles};
+use tenon_task::pod::{self, DefaultEnv, PodPlan, SPEC_FILE, StorageLimit, VisibleFiles};
 use tenon_task::policy::{AddressRange, HOST_NAME, UserIsolation};
 use tenon_task::probe::SidecarAccess;
 use tenon_task::process;
@@ -36,7 +36,7 @@ use super::launcher::{Launcher, LauncherResult, RecoveredLauncher};
 use super::oom_kills::OomBaseline;
 use super::runtime::Runtime;
 use super::runtime::sandbox::Sandbox;
-use super::runtime::task::{ContainerInfo, ImageLocks, ImagePlan};
+use super::runtime::task::{ContainerInfo, ImageLocks, ImagePlan, find_changes};
 use super::sidecar::HostSidecar;
 use super::{HostBackend, IMAGES_IGNORED_NOTE, launch_request, launcher_files};
 use crate::codes;
@@ -187,6 +187,7 @@ impl<'a> HostContainers<'a> {
         let mut requests = Vec::new();
         for one in plan.containers() {
             launch_request::check_user(one)?;
+            launch_request::check_read_only_mounts(one)?;
             one.write_spec(launch_request::command(one)?, false)?;
             let request = launch_request::create(
                 plan,
@@ -297,6 +298,11 @@ impl Containers for HostContainers<'_> {
         VisibleFiles::Everything
     }
 
+    async fn changed_bytes(&self, index: usize) -> u64 {
+        let changes = find_changes(&self.attempt.dir, &self.containers[index].files.name);
+        pod::measure_directories(changes.into_iter().map(PathBuf::from).collect()).await
+    }
+
     fn default_env(&self) -> DefaultEnv {
         // Images get the same proxy settings as in Docker.
         let mut env =
@@ -361,6 +367,7 @@ impl Containers for HostContainers<'_> {
             }
             (self.host_requests(plan)?, None)
         };
+        check_restrictions(plan, &requests)?;
         let is_agent = options.owner.is_agent();
         // A container may only outlive the agent if a restarted agent can continue the attempt, and
         // can identify the processes reliably.
@@ -503,6 +510,38 @@ impl Containers for HostContainers<'_> {
         }
         String::new()
     }
+}
+
+/// Fails if the containers of these requests would escape a restriction of their plans.
+fn check_restrictions(plan: &PodPlan, requests: &[Launch]) -> Result<(), pod::PodRefusal> {
+    for (container, request) in plan.containers().zip(requests) {
+        let image = request.image.as_ref();
+        let storage_problem = match image {
+            None => Some(
+                "the host backend cannot measure the files of a step; use the backend `docker` or \
+                 `containers`, or remove the limit",
+            ),
+            Some(image) if image.changes.is_none() && !image.read_only => Some(
+                "steps store their changes to images in memory, where the agent cannot measure \
+                 them; put the agent's directory on a volume or a local disk",
+            ),
+            Some(_) => None,
+        };
+        if let Some(why) = storage_problem.filter(|_| plan.storage_limit.is_some()) {
+            return Err(StorageLimit::refusal(why));
+        }
+        if container.identity.has_strict_groups && image.is_some_and(|image| image.keeps_groups) {
+            return Err(pod::PodRefusal {
+                reason: "CreateContainerConfigError",
+                message: format!(
+                    "{}: cannot enforce supplementalGroupsPolicy: Strict, because a mounted socket \
+                     needs the groups of the agent's user; run the agent as root, or use Docker",
+                    container.container
+                ),
+            });
+        }
+    }
+    Ok(())
 }
 
 /// Adds a host to the variables that list the hosts for which no proxy is used, if there is a

@@ -6,7 +6,8 @@ use std::{fs, io};
 use rustix::process::geteuid;
 use tenon_entrypoint::{Launch, Mount, SHIFTED_IDS, ShiftedHost, Source};
 use tenon_task::pod::{
-    Bind, ContainerCommand, ContainerPlan, ENTRYPOINT, PodPlan, PodRefusal, SPEC_DIR, SPEC_FILE,
+    Bind, ContainerCommand, ContainerPlan, ENTRYPOINT, PodPlan, PodRefusal, RecursiveReadOnly,
+    SPEC_DIR, SPEC_FILE, mounts_below,
 };
 use tenon_tekton::pod::{NATIVE_IMAGE, NATIVE_PROGRAM};
 
@@ -48,6 +49,23 @@ pub fn check_user(plan: &ContainerPlan) -> Result<(), PodRefusal> {
         )));
     }
     Ok(())
+}
+
+/// Fails if the kernel cannot protect the file systems below a mount with `recursiveReadOnly`. Since
+/// Linux 5.12, the launcher protects them for all read-only mounts.
+pub fn check_read_only_mounts(plan: &ContainerPlan) -> Result<(), PodRefusal> {
+    let is_old_kernel = || {
+        let release = rustix::system::uname().release().to_string_lossy().into_owned();
+        release.split('.').take(2).map(|part| part.parse().unwrap_or(u32::MAX)).lt([5, 12])
+    };
+    let unprotected = plan.binds.iter().find(|bind| {
+        bind.recursive_read_only == Some(RecursiveReadOnly::Enabled)
+            && is_old_kernel()
+            && !mounts_below(&bind.source).is_ok_and(|paths| paths.is_empty())
+    });
+    let refuse =
+        |bind| RecursiveReadOnly::refusal(&plan.container, bind, "use Linux 5.12 or later");
+    unprotected.map(refuse).map_or(Ok(()), Err)
 }
 
 /// Fails if one of a container's user and group IDs does not exist in a namespace with

@@ -82,6 +82,9 @@ pub trait Containers: Send + Sync {
     fn written_bytes(&self) -> impl Future<Output = u64> + Send {
         ready(0)
     }
+    /// Returns the size in bytes of the changes that a container has made to its image. A backend
+    /// that cannot measure them must refuse plans with a [`PodPlan::storage_limit`].
+    fn changed_bytes(&self, index: usize) -> impl Future<Output = u64> + Send;
     /// Returns the memory of the machine on which the containers run in bytes, if it is known.
     fn machine_memory(&self) -> Option<u64> {
         pod::machine_memory()

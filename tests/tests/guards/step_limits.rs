@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 use tenon_tests::docker::Daemon;
+use tenon_tests::mount::Tmpfs;
 use tenon_tests::{CommandOutput, Tenon};
 
 use super::step_files::task_run;
@@ -69,11 +70,78 @@ fn a_task_is_stopped_if_its_files_exceed_a_limit() {
 
 #[test]
 fn limits_that_are_not_enforced_cause_warnings() {
-    let fields =
-        json!({"computeResources": {"limits": {"memory": "1Gi", "ephemeral-storage": "1Mi"}}});
+    let fields = json!({"computeResources": {"limits": {"memory": "1Gi"}}});
     let warnings = run(&Tenon::host(), "true", &json!({}), &fields, &[]).expect(0).stderr;
-    for expected in ["ephemeral-storage limit of the step", "no effect on the host backend"] {
-        assert!(warnings.contains(expected), "{warnings}");
+    assert!(warnings.contains("no effect on the host backend"), "{warnings}");
+}
+
+/// Returns the reason and the message with which a run has failed.
+fn failure_of(output: CommandOutput) -> String {
+    let end = output.expect(5).events().into_iter().find(|event| event["kind"] == "run-end");
+    end.map(|end| format!("{} {}", end["reason"], end["message"])).unwrap()
+}
+
+#[test]
+fn a_task_is_evicted_if_it_exceeds_its_ephemeral_storage() {
+    let fields = json!({"computeResources": {"limits": {"ephemeral-storage": "1Mi"}}});
+    for tenon in [Tenon::docker(), Tenon::containers()] {
+        for (directory, expected) in [("/tmp", "step-s has exceeded"), ("/v", "the sum of its")] {
+            let script = format!("head -c 5000000 /dev/urandom > {directory}/file; sleep 600");
+            let failure = failure_of(run(&tenon, &script, &json!({}), &fields, &[]));
+            assert!(failure.contains("PodEvicted") && failure.contains(expected), "{failure}");
+        }
+        // The step runs longer than one measurement takes. Files in memory do not count.
+        let script = "head -c 5000000 /dev/urandom > /v/file; echo small > /tmp/file; sleep 3";
+        run(&tenon, script, &json!({"medium": "Memory"}), &fields, &[]).expect(0);
+    }
+    let output = run(&Tenon::host(), "echo started", &json!({}), &fields, &[]);
+    assert!(output.log().is_empty());
+    assert!(failure_of(output).contains("cannot enforce the ephemeral-storage limit"));
+}
+
+#[test]
+fn recursive_read_only_protects_the_mounts_inside_a_volume() {
+    for tenon in [Tenon::docker(), Tenon::containers(), Tenon::host()] {
+        let tenon = tenon.allowing_its_directory();
+        let disk = tenon.dir().join("data/my disk");
+        std::fs::create_dir_all(&disk).unwrap();
+        let _mount = Tmpfs::on(&disk, "1m");
+        tenon.file("data/my disk/file", "precious\n");
+        for mode in ["Enabled", "IfPossible"] {
+            let mount = json!({"name": "v", "mountPath": "/v", "readOnly": true, "recursiveReadOnly": mode});
+            let script = "cd /v/my*; rm -f file 2> /dev/null || cat file";
+            let spec = json!({"taskSpec": {
+                "volumes": [{"name": "v", "hostPath": {"path": tenon.dir().join("data")}}],
+                "steps": [{"image": "busybox", "script": script, "volumeMounts": [mount]}],
+            }});
+            assert_eq!(tenon.run(&task_run(&spec), &["-o", "json"]).expect(0).log(), ["precious"]);
+        }
+    }
+}
+
+#[test]
+fn the_strict_policy_omits_the_groups_of_the_image() {
+    let daemon = Daemon::start();
+    daemon.copy_image("busybox");
+    let add_groups = "echo app:x:1000:100::/:/bin/sh >> /etc/passwd
+        echo admins:x:50:root,app >> /etc/group";
+    daemon.says(&["run", "--name=base", "--network=none", "busybox", "sh", "-c", add_groups]);
+    daemon.says(&["commit", "base", "groups:1"]);
+    for tenon in [Tenon::docker(), Tenon::containers()] {
+        let tenon = tenon.with_env("DOCKER_HOST", &daemon.host());
+        for (policy, user, expected) in [
+            ("Merge", Some(1000), "100 7 50"),
+            ("Strict", Some(1000), "100 7"),
+            ("Strict", None, "0 7"),
+        ] {
+            let context = json!({
+                "runAsUser": user, "supplementalGroups": [7], "supplementalGroupsPolicy": policy,
+            });
+            let steps = json!([{"image": "groups:1", "script": "id -G"}]);
+            let spec =
+                json!({"podTemplate": {"securityContext": context}, "taskSpec": {"steps": steps}});
+            assert_eq!(tenon.run(&task_run(&spec), &["-o", "json"]).expect(0).log(), [expected]);
+        }
     }
 }
 

@@ -5,6 +5,7 @@ use std::io::{self, Read as _};
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 
+use bollard::errors::Error;
 use bollard::models::ContainerCreateBody;
 use bollard::query_parameters::{
     ContainerArchiveInfoOptions, CreateContainerOptions, DownloadFromContainerOptions,
@@ -113,16 +114,7 @@ impl DockerBackend {
         image: &Image,
         paths: &[String],
     ) -> Option<StepUser> {
-        let body = ContainerCreateBody {
-            image: Some(image.reference.clone()),
-            entrypoint: Some(vec![ENTRYPOINT.to_owned()]),
-            labels: Some(HashMap::from([
-                (labels::OWNER.to_owned(), self.options.owner.name()),
-                (labels::CONTAINER.to_owned(), helper::HELPER_NAME.to_owned()),
-            ])),
-            ..ContainerCreateBody::default()
-        };
-        let id = self.docker.create_container(None::<CreateContainerOptions>, body).await.ok()?.id;
+        let id = self.create_for_reading(image).await.ok()?;
         let mut user = StepUser::new(self.read_user(&id, step, image).await, Some(&*image.home));
         for path in user.targets_in_image(step, paths) {
             if self.has_files(&id, &path).await {
@@ -136,10 +128,28 @@ impl DockerBackend {
                 user.missing.push(path);
             }
         }
+        self.remove_after_reading(&id).await;
+        Some(user)
+    }
+
+    /// Creates a container through which the files of an image can be read, and returns its ID.
+    pub(super) async fn create_for_reading(&self, image: &Image) -> Result<String, Error> {
+        let body = ContainerCreateBody {
+            image: Some(image.reference.clone()),
+            entrypoint: Some(vec![ENTRYPOINT.to_owned()]),
+            labels: Some(HashMap::from([
+                (labels::OWNER.to_owned(), self.options.owner.name()),
+                (labels::CONTAINER.to_owned(), helper::HELPER_NAME.to_owned()),
+            ])),
+            ..ContainerCreateBody::default()
+        };
+        Ok(self.docker.create_container(None::<CreateContainerOptions>, body).await?.id)
+    }
+
+    pub(super) async fn remove_after_reading(&self, container: &str) {
         let options = RemoveContainerOptionsBuilder::default().force(true).v(true).build();
         // If this fails, the container is removed together with other abandoned ones.
-        let _ = self.docker.remove_container(&id, Some(options)).await;
-        Some(user)
+        let _ = self.docker.remove_container(container, Some(options)).await;
     }
 
     /// Returns `None` for root.
@@ -173,7 +183,7 @@ impl DockerBackend {
         entries.any(|entry| !entry.header().entry_type().is_dir())
     }
 
-    async fn read_file(&self, container: &str, path: &str) -> Option<String> {
+    pub(super) async fn read_file(&self, container: &str, path: &str) -> Option<String> {
         let archive = self.download_start(container, path, MAX_ACCOUNT_FILE_BYTES).await?;
         if archive.len() > MAX_ACCOUNT_FILE_BYTES {
             return None;

@@ -110,7 +110,8 @@ impl DockerContainers<'_> {
             Some(file) => self.daemon_path(helper, &file),
             None => self.source_path(helper, bind, &bind.source),
         };
-        helper::bind(&source, &bind.target, bind.read_only)
+        let bind_options = self.backend.read_only_options(bind);
+        Mount { bind_options, ..helper::bind(&source, &bind.target, bind.read_only) }
     }
 
     /// Creates all containers of the attempt, but does not start them.
@@ -171,6 +172,7 @@ impl DockerContainers<'_> {
             mounts.extend(name_file.as_ref().filter(is_free).cloned());
             let labels = self.labels(&one.container);
             let mut body = create::step_container(plan, one, image, mounts, &network, labels);
+            body.user = self.backend.find_strict_user(one, image).await?.or(body.user);
             if let (Some(bytes), Some(true)) =
                 (one.resources.default_memory, self.backend.machine.memory_limit)
             {

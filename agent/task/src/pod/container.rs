@@ -27,8 +27,8 @@ use super::plan::{
 use super::refusal::PodRefusal;
 use super::volumes::VolumeLocation;
 use super::{
-    Materials, PodDir, READY_FILE, RECORD_DIR, SPEC_DIR, VisibleFiles, breakpoints, certificates,
-    path_error, quantity, scripts,
+    Materials, PodDir, READY_FILE, RECORD_DIR, RecursiveReadOnly, SPEC_DIR, VisibleFiles,
+    breakpoints, certificates, path_error, quantity, scripts,
 };
 use crate::directories::user;
 use crate::native::plan as native;
@@ -351,7 +351,11 @@ impl Mounts {
             binds.retain(|(bind, _)| bind.target != target);
             let bind = volume.bind(&target, Path::new(&sub_path), mount.read_only);
             let shown = if sub_path.is_empty() { &mount.mount_path } else { &sub_path };
-            binds.push((bind.map_err(|error| path_error(shown, error))?, volume));
+            let bind = bind.map_err(|error| path_error(shown, error))?;
+            binds.push((
+                Bind { recursive_read_only: RecursiveReadOnly::of(mount)?, ..bind },
+                volume,
+            ));
         }
         binds.sort_by(|(one, _), (other, _)| one.target.cmp(&other.target));
         for (position, (inner, inner_volume)) in binds.iter().enumerate() {
@@ -476,10 +480,20 @@ fn identity(pod: &Pod, own: Option<&SecurityContext>) -> Result<Identity, PodRef
             ),
         });
     }
+    let has_strict_groups = match shared.and_then(|it| it.supplemental_groups_policy.as_deref()) {
+        None | Some("" | "Merge") => false,
+        Some("Strict") => true,
+        Some(other) => {
+            let message =
+                format!("supplementalGroupsPolicy must be Merge or Strict, not {other:.80}");
+            return Err(PodRefusal { reason: "PodCreationFailed", message });
+        }
+    };
     Ok(Identity {
         user,
         group,
         groups,
+        has_strict_groups,
         non_root: own
             .and_then(|own| own.run_as_non_root)
             .or_else(|| shared.and_then(|shared| shared.run_as_non_root))

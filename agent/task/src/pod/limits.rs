@@ -14,7 +14,7 @@ use tenon_tekton::k8s::Volume;
 use tenon_tekton::pod::Pod;
 
 use super::build::{MachineContext, VisibleFiles, Volumes};
-use super::{ContainerPlan, PodDir, PodPlan, PodRefusal, quantity};
+use super::{ContainerPlan, PodDir, PodPlan, PodRefusal, StorageLimit, quantity};
 use crate::policy::Policy;
 
 /// The least memory that the default limit leaves for the agent and the operating system.
@@ -140,15 +140,7 @@ impl SizeLimit {
     /// Waits until the directory is too large, and returns the reason for stopping `subject`, which
     /// is "task" or "shell".
     pub async fn wait_until_exceeded(&self, subject: &str) -> PodRefusal {
-        let mut interval = MEASURE_INTERVAL;
-        loop {
-            tokio::time::sleep(interval).await;
-            let start = Instant::now();
-            if let Err(refusal) = self.check(subject).await {
-                return refusal;
-            }
-            interval = MEASURE_INTERVAL.max(start.elapsed() * IDLE_FACTOR);
-        }
+        repeat_until_failure(|| self.check(subject)).await
     }
 
     /// Measures the directory once. If it is too large, returns the reason for stopping `subject`.
@@ -162,8 +154,29 @@ impl SizeLimit {
             Ok(Ok(bytes)) if bytes > self.bytes => self.message.clone(),
             _ => return Ok(()),
         };
-        let message = format!("the {subject} was stopped, because {cause}");
-        Err(PodRefusal { reason: EVICTION_REASON, message })
+        Err(eviction(subject, &cause))
+    }
+}
+
+/// Returns the reason for stopping `subject`, whose files have exceeded a limit.
+pub(super) fn eviction(subject: &str, cause: &str) -> PodRefusal {
+    let message = format!("the {subject} was stopped, because {cause}");
+    PodRefusal { reason: EVICTION_REASON, message }
+}
+
+/// Repeats a measurement until it fails. The longer it takes, the less often it runs.
+pub(super) async fn repeat_until_failure<F>(check: impl Fn() -> F) -> PodRefusal
+where
+    F: Future<Output = Result<(), PodRefusal>>,
+{
+    let mut interval = MEASURE_INTERVAL;
+    loop {
+        tokio::time::sleep(interval).await;
+        let start = Instant::now();
+        if let Err(refusal) = check().await {
+            return refusal;
+        }
+        interval = MEASURE_INTERVAL.max(start.elapsed() * IDLE_FACTOR);
     }
 }
 
@@ -180,7 +193,7 @@ pub(super) fn apply(
     for container in plan.steps.iter_mut().chain(&mut plan.sidecars) {
         plan.warnings.extend(budget.limit_container(container, command));
     }
-    plan.warnings.extend(storage_warnings(pod));
+    plan.storage_limit = StorageLimit::find(plan, dir, machine, pod, locations);
     plan.warnings.extend(device_warning(pod));
     let can_measure = machine.visible_files != VisibleFiles::Copies;
     let mut requested_memory = 0_u64;
@@ -223,21 +236,6 @@ pub(super) fn apply(
             message,
         });
     }
-}
-
-/// Returns a warning for each container with a limit for `ephemeral-storage`.
-fn storage_warnings(pod: &Pod) -> impl Iterator<Item = String> {
-    let steps = pod.steps.iter().map(|step| ("step", &step.name, &step.compute_resources));
-    let sidecars = pod.sidecars.iter().map(|one| ("sidecar", &one.name, &one.compute_resources));
-    let all = steps.chain(sidecars);
-    all.filter(|(_, _, resources)| resources.limits.contains_key("ephemeral-storage")).map(
-        |(kind, name, _)| {
-            format!(
-                "the ephemeral-storage limit of the {kind} \"{name}\" has no effect; to limit its \
-                 files, write them to an emptyDir with a sizeLimit"
-            )
-        },
-    )
 }
 
 /// Returns a warning if a container has a limit for a device, such as a GPU. The submitter has not

@@ -25,9 +25,11 @@ mod materials;
 pub mod paths;
 mod plan;
 mod quantity;
+mod read_only_mounts;
 mod refusal;
 mod scripts;
 mod size;
+mod storage_limit;
 mod token_files;
 pub mod users;
 mod volume_errors;
@@ -46,7 +48,9 @@ pub use plan::{
     Bind, Confinement, ContainerCommand, ContainerKind, ContainerPlan, Env, Identity, PodPlan,
     Probes, PullPolicy, RemoteCopy, Resources, SPEC_FILE, Tmpfs,
 };
+pub use read_only_mounts::{RecursiveReadOnly, mounts_below};
 pub use refusal::PodRefusal;
+pub use storage_limit::{StorageLimit, measure_directories};
 pub use token_files::TokenFile;
 pub(crate) use volume_errors::path_error;
 pub use volumes::{find_stored_files, user_directories};

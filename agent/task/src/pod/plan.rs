@@ -15,7 +15,7 @@ use tenon_entrypoint::Spec;
 use tenon_tekton::k8s::{Lifecycle, Probe};
 use tenon_tekton::pod::{Dns, NATIVE_IMAGE};
 
-use super::{GroupedVolumes, SizeLimit, TokenFile};
+use super::{GroupedVolumes, RecursiveReadOnly, SizeLimit, StorageLimit, TokenFile};
 use crate::host_proxy::plan::LimitedNetwork;
 use crate::policy::Rights;
 
@@ -81,6 +81,9 @@ pub struct PodPlan {
     /// The directories whose size the agent measures while the containers run.
     #[serde(default)]
     pub size_limits: Vec<SizeLimit>,
+    /// The `ephemeral-storage` limits of the containers, or `None` if they have none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub storage_limit: Option<StorageLimit>,
     /// Problems that the user should know about, but that do not prevent the attempt from running.
     pub warnings: Vec<String>,
     /// The image IDs that produced the task's cached result, keyed by image name. `None` if the
@@ -318,6 +321,9 @@ pub struct Bind {
     pub target: String,
     /// Whether the container can read the files but not change them.
     pub read_only: bool,
+    /// Set if the file systems that are mounted below `source` must be read-only too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recursive_read_only: Option<RecursiveReadOnly>,
     /// Whether `source` is a user-specified path on the container's host, which may not be the
     /// agent's machine.
     #[serde(default)]
@@ -365,6 +371,7 @@ impl Bind {
             source,
             target,
             read_only,
+            recursive_read_only: None,
             on_host: false,
             size_limit: None,
             confinement: None,
@@ -454,6 +461,10 @@ pub struct Identity {
     pub group: Option<i64>,
     /// The values of `supplementalGroups` and `fsGroup`.
     pub groups: Vec<i64>,
+    /// Whether the user must not get the groups that the image lists for it
+    /// (`supplementalGroupsPolicy: Strict`). Only needed to create the container.
+    #[serde(skip)]
+    pub has_strict_groups: bool,
     /// The value of `runAsNonRoot`. If true, containers that would run as root are rejected.
     pub non_root: bool,
 }

@@ -54,7 +54,7 @@ impl User {
             }
         };
         let mut groups = vec![gid];
-        if let Some(name) = field(0).filter(|_| group.is_empty()) {
+        if let Some(name) = field(0).filter(|_| group.is_empty() && !identity.has_strict_groups) {
             groups.extend(groups_with_member(&image.group, name));
         }
         groups.extend(identity.groups.iter().filter_map(|&gid| u32::try_from(gid).ok()));
@@ -113,7 +113,7 @@ mod tests {
             passwd: "root:x:0:0::/root:/bin/sh\nbroken\nnode:x:1000:100::/home/node:/bin/sh".into(),
             group: "root:x:0:\nusers:x:100:\nvideo:x:44:other,node".into(),
         };
-        let identity = Identity { user, group, groups: vec![7], non_root: false };
+        let identity = Identity { user, group, groups: vec![7], ..Identity::default() };
         let user = User::resolve(&identity, &image)?;
         Ok(format!("{}:{} {:?} {}", user.uid, user.gid, user.groups, user.home))
     }

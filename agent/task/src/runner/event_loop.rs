@@ -118,7 +118,7 @@ enum FinishedWork {
     ToEnd(usize),
     /// A sidecar must be killed, because it did not become ready or did not end in time.
     ToKill(usize),
-    /// The attempt must end, because one of its directories is too large.
+    /// The attempt must end, because its files have exceeded a limit.
     Evicted(PodRefusal),
     DiskFull(FullDisk),
 }
@@ -173,6 +173,9 @@ impl<'a, C: Containers> ContainerLoop<'a, C> {
         let size_checks = plan.size_limits.iter();
         let size_checks = size_checks
             .map(|limit| limit.wait_until_exceeded("task").map(FinishedWork::Evicted).boxed());
+        let storage_check = plan.storage_limit.iter();
+        let storage_check = storage_check
+            .map(|limit| limit.wait_until_exceeded(backend).map(FinishedWork::Evicted).boxed());
         let disk_at_start = DiskAtStart::measure(&attempt.dir, plan);
         let disk_check = disk_at_start.clone().wait_until_full(backend).map(FinishedWork::DiskFull);
         Ok(ContainerLoop {
@@ -185,7 +188,7 @@ impl<'a, C: Containers> ContainerLoop<'a, C> {
             token_warning: &plan.token_warning,
             record_events,
             events: backend.events(),
-            work: size_checks.chain([disk_check.boxed()]).collect(),
+            work: size_checks.chain(storage_check).chain([disk_check.boxed()]).collect(),
             to_start,
             starting: Vec::new(),
             gate_open,
