@@ -254,11 +254,11 @@ struct ServingTask {
 
 impl ServingTask {
     fn start(tenon: &Tenon) -> ServingTask {
-        let probe = json!({"readinessProbe": {"tcpSocket": {"port": 8099}, "periodSeconds": 1}});
         let server = "echo marker > /tmp/index.html; exec httpd -f -p 8099 -h /tmp";
-        let script = "ip -4 -o addr show eth0 | sed 's/.*inet //; s,/.*,:8099,'; sleep 600";
-        let (sidecar, step) = (step("web", server, &probe), step("wait", script, &json!({})));
-        let spec = json!({"taskSpec": {"sidecars": [sidecar], "steps": [step]}});
+        let script = "until wget -qO- 127.0.0.1:8099 > /dev/null 2>&1; do sleep 1; done
+            ip -4 -o addr show eth0 | sed 's/.*inet //; s,/.*,:8099,'; sleep 600";
+        let (sidecar, step) = (step("web", server, &json!({})), step("wait", script, &json!({})));
+        let spec = json!({"timeout": "2m", "taskSpec": {"sidecars": [sidecar], "steps": [step]}});
         tenon.file("serving.yaml", &task_run(&spec));
         let mut process =
             tenon.command(&["run", "-f", "serving.yaml", "-o", "json"]).spawn().unwrap();
