@@ -7,7 +7,7 @@ use crate::claims::{Claim, CopyRequest, Files};
 use crate::run::Run;
 use crate::shared::SharedClaims;
 use crate::taskrun::TaskRunState;
-use crate::work::{FileAffinity, Requirements, StoreUse};
+use crate::work::{FileAffinity, Requirements, StoreUse, restricts_steps};
 use crate::{AttemptId, Engine};
 
 /// The assumed speed of a restore, in bytes per millisecond.
@@ -64,10 +64,11 @@ impl Run {
             return Arc::new(self.cluster_run_requirements(of_pod.as_ref().clone()));
         }
         let limits_hosts = task_run.pod().is_some_and(|pod| self.limits_hosts_of(pod));
-        if of_pod.claims.is_empty() && !limits_hosts {
+        let restricts_steps = task_run.pod().is_some_and(restricts_steps);
+        if of_pod.claims.is_empty() && !limits_hosts && !restricts_steps {
             return of_pod.clone();
         }
-        let mut needs = Requirements { limits_hosts, ..of_pod.as_ref().clone() };
+        let mut needs = Requirements { limits_hosts, restricts_steps, ..of_pod.as_ref().clone() };
         let (mut own, mut copied) = (Vec::new(), Vec::new());
         for name in &of_pod.claims {
             let claim = self.find_claim(shared, name);
