@@ -257,7 +257,8 @@ fn execute_requests(
             for run in prepared.iter().map(|run| &run.submission).filter(|run| !run.delegated) {
                 for claim in run.defined_claims() {
                     let namespace = &run.run.metadata().namespace;
-                    claims::create_if_missing(&settings.state_dir, namespace, &claim)?;
+                    let project = access.project.as_deref();
+                    claims::create_if_missing(&settings.state_dir, namespace, &claim, project)?;
                 }
             }
             if prepared.iter().any(|run| !run.materials.secrets.is_empty()) {

@@ -108,6 +108,8 @@ impl ReplicatedCommand for Submit {
         match &*self.submission {
             // An older coordinator would apply other rules to the run.
             run if run.generation() >= Some(REQUIRED_OBJECTS) => REQUIRED_OBJECTS,
+            // An older coordinator could not read this flag.
+            run if run.flags.require_git_ssh_secret_known_hosts => REQUIRED_OBJECTS,
             run if run.generation() >= Some(CLAIM_COPIES) => CLAIM_COPIES,
             run if run.rerun.as_ref().is_some_and(Rerun::has_kept_rows) => CLAIM_COPIES,
             run if run.origin.iter().any(|origin| !origin.trigger_with_secrets.is_empty()) => {
