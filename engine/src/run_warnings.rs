@@ -36,6 +36,14 @@ impl Submission {
         warnings.push(warning);
     }
 
+    /// Removes the warnings, so that the caller can move them into a new context.
+    pub fn take_warnings(&mut self) -> Vec<RunWarning> {
+        self.context
+            .as_mut()
+            .map(|context| std::mem::take(&mut context.warnings))
+            .unwrap_or_default()
+    }
+
     /// Prepares the warnings for storage. `mask` removes secrets from a text.
     ///
     /// Runs before generation 17 lose their warnings. Older coordinators do not know them, and all

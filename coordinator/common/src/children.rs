@@ -130,7 +130,9 @@ pub fn prepare(
     prepared.submission.host_limits.forge.clone_from(&parent.host_limits.forge);
     prepared.submission.host_limits.lists.clone_from(&parent.host_limits.lists);
     let task = annotation(PARENT_TASK);
+    let warnings = prepared.submission.take_warnings();
     prepared.submission.context = Some(Box::new(RunContext {
+        warnings,
         commit: parent.context.as_ref().and_then(|context| context.commit.clone()),
         parent: Some(ParentTask { run: parent.run_id, task: task.to_owned() }),
         inline_name: parent.pipeline_name().map(|name| child_name(&name, &format!("-{task}"))),

@@ -36,9 +36,7 @@ use super::snapshot_access::parse_snapshots;
 use crate::agents::shells::Shells;
 use crate::object_cache::ObjectCache;
 use crate::runs::manual_runs::find_origin_warning;
-use crate::runs::submission::{
-    create_idempotency_key, keep_warnings, parse_cache_mode, prepare_run,
-};
+use crate::runs::submission::{create_idempotency_key, parse_cache_mode, prepare_run};
 use crate::statistics::recent_runs::RecentRuns;
 
 /// The size, in bytes, at which a page of runs ends, even if the client has requested more runs.
@@ -183,8 +181,10 @@ impl Api {
         let namespace = tenon_replica::history::namespace_of(&prepared.submission);
         context.caller.add_audit_detail(format!("namespace {namespace}"));
         context.caller.check_namespace(&namespace)?;
-        warnings.extend(find_origin_warning(&prepared.submission));
-        keep_warnings(&warnings, &mut prepared.submission);
+        if let Some(warning) = find_origin_warning(&prepared.submission) {
+            prepared.submission.add_warning(&warning.code, warning.message.clone());
+            warnings.push(warning);
+        }
         let origin = self.manual_origin(&context.caller, &namespace);
         let snapshots = parse_snapshots(prepared.submission.snapshots());
         self.pass_snapshots(snapshots, &namespace, &context).await?;

@@ -6,18 +6,19 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tenon_engine::resolved::{Reference, ResolvedReference};
+use tenon_engine::wording::NONE_STORED;
 use tenon_engine::{RunObject, Submission, Time};
 use tenon_tekton::budget::Budget;
 use tenon_tekton::flags::FeatureFlags;
-use tenon_tekton::ignored;
 use tenon_tekton::load::{Document, Severity, Source};
 use tenon_tekton::object::Object;
+use tenon_tekton::{codes, ignored};
 
 use super::documents::check_within;
 use super::error::Result;
 use super::{
-    DocumentRuns, PreparedRun, RequestNotice, RunRequest, RunSeed, StoredObjects, checkout,
-    cluster, native, params, prepare_documents, stored, unsupported,
+    DocumentRuns, PreparedRun, RequestNotice, RequestOrigin, RunRequest, RunSeed, StoredObjects,
+    checkout, cluster, native, params, prepare_documents, stored, unsupported,
 };
 
 /// How often the text of a stored object counts for the budget. Copying and parsing cost more
@@ -45,6 +46,8 @@ pub type FetchedReferencesByKey = BTreeMap<String, FetchedReference>;
 /// Creates all requested runs like [`super::prepare`], but also uses remote objects that were
 /// fetched, and objects that are stored in the cluster. References to other remote objects remain
 /// in [`Submission::unresolved`] of each run.
+///
+/// Each run keeps the warnings about its files, so that its log shows them however it was started.
 pub fn prepare_with(
     request: &RunRequest,
     answers: &FetchedReferencesByKey,
@@ -54,12 +57,25 @@ pub fn prepare_with(
 ) -> Result<Vec<PreparedRun>> {
     let mut shelf = shelf;
     let shelf_for_documents = shelf.as_mut().map(|shelf| &mut **shelf as &mut dyn StoredObjects);
+    let mut warnings: Vec<(&str, String)> = Vec::new();
+    let mut collect = |notice: RequestNotice| {
+        if let RequestNotice::Warning(warning) = &notice {
+            let is_on_cluster = matches!(request.front, RequestOrigin::Api);
+            let is_missing = warning.code == codes::REFERENCE_MISSING;
+            let addition = if is_on_cluster && is_missing { NONE_STORED } else { "" };
+            warnings.push((warning.code, warning.located_text() + addition));
+        }
+        remark(notice);
+    };
     let DocumentRuns { runs, bundle } =
-        prepare_documents(request, answers, shelf_for_documents, chance, remark)?;
+        prepare_documents(request, answers, shelf_for_documents, chance, &mut collect)?;
     let mut prepared = Vec::new();
     for (mut run, object) in runs {
         let budget = Budget::new();
         let submission = &mut run.submission;
+        for (code, message) in &warnings {
+            submission.add_warning(code, message.clone());
+        }
         if let Some(is_for_cluster) = request.for_cluster {
             submission.run.set_for_cluster(is_for_cluster);
         }

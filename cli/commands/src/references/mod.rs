@@ -93,26 +93,17 @@ pub fn prepare_runs(
             if !fetching.failed.is_empty() {
                 let bundle = intake::check(&request.sources, &request.flags).bundle;
                 for warning in fetching.warnings(&bundle) {
-                    let remark = RequestNotice::Warning(Box::new(warning));
-                    printer.print(remark.clone());
-                    remarks.push(remark);
+                    for run in &mut prepared {
+                        run.submission.add_warning(warning.code, warning.located_text());
+                    }
+                    printer.print(RequestNotice::Warning(Box::new(warning)));
                 }
             }
-            prepared.iter_mut().for_each(|run| keep_warnings(&remarks, &mut run.submission));
             return Ok((prepared, draft.answers));
         }
         let secrets = secrets(runs.iter().map(|run| (&run.submission, &run.materials.secrets)));
         let known = runs.first().map(|run| &run.submission);
         fetching.fetch(wanted, known, || resolver_options::options(args, state_dir, secrets))?;
-    }
-}
-
-/// Adds the printed warnings to the submission, so that the run's log contains them.
-fn keep_warnings(remarks: &[RequestNotice], submission: &mut Submission) {
-    for remark in remarks {
-        if let RequestNotice::Warning(warning) = remark {
-            submission.add_warning(warning.code, warning.located_text());
-        }
     }
 }
 

@@ -162,6 +162,7 @@ impl GitService {
         check_no_placeholders(&prepared.submission)?;
         let mut context = run_context(trigger.checkout, repository);
         context.defined_claims = prepared.submission.defined_claims();
+        context.warnings = prepared.submission.take_warnings();
         prepared.submission.context = Some(Box::new(context));
         let marked = self.mark_late_run(trigger, &mut origin).await;
         marked.map_err(to_fault(codes::INVALID_REPOSITORY_FILES))?;

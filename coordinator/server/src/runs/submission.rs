@@ -2,8 +2,7 @@
 
 use sha2::{Digest, Sha256};
 use tenon_engine::task_cache::recipe::{OFF, REFRESH};
-use tenon_engine::wording::NONE_STORED;
-use tenon_engine::{Submission, Time, cluster_run};
+use tenon_engine::{Time, cluster_run};
 use tenon_fault::{Fault, Result, codes};
 use tenon_intake::{self as intake, PreparedRun, RequestDraft, RequestOrigin};
 use tenon_node::Handle;
@@ -115,19 +114,6 @@ pub fn prepare_run(
     let mut prepared = runs.pop().ok_or(intake::Error::NothingToRun)?;
     draft.leave_to_cluster(&mut prepared);
     Ok((prepared, warnings))
-}
-
-/// Adds the warnings of the response to the submission, so that the run's log contains them.
-pub(crate) fn keep_warnings(warnings: &[Detail], submission: &mut Submission) {
-    for Detail { file, line, column, code, message, .. } in warnings {
-        let position = match (file.as_str(), line) {
-            ("", _) => String::new(),
-            (_, 0) => format!("{file}: "),
-            _ => format!("{file}:{line}:{column}: "),
-        };
-        let addition = if code == codes::REFERENCE_MISSING { NONE_STORED } else { "" };
-        submission.add_warning(code, format!("{position}{message}{addition}"));
-    }
 }
 
 /// Checks the field `cache` of a request, and returns the value for the annotation of the run.
