@@ -9,6 +9,7 @@ use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::k8s::ObjectMeta;
 use tenon_tekton::v1::{PipelineRef, PipelineRun, PipelineRunSpec};
 
+use crate::origin::StarterKind;
 use crate::resolved::ResolvedReference;
 use crate::{RunId, RunObject, Submission};
 
@@ -48,6 +49,19 @@ impl Submission {
             submission.resolved.insert(reference.key(), failure);
         }
         submission
+    }
+
+    /// Returns whether the run only records that a schedule could not start. Quotas do not refuse
+    /// it: it ends at once, and a full quota is one of the failures that it reports.
+    pub fn is_failed_schedule_start(&self) -> bool {
+        let reference = self.run_reference().filter(|reference| reference.resolver == RESOLVER);
+        let resolved = reference.and_then(|reference| self.resolved.get(&reference.key()));
+        self.generation() >= Some(18)
+            && resolved.is_some_and(|resolved| resolved.error.is_some())
+            && self
+                .origin
+                .as_ref()
+                .is_some_and(|origin| origin.started_by.kind == StarterKind::Schedule)
     }
 }
 

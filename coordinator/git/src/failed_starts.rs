@@ -40,7 +40,7 @@ pub(crate) struct FailedStart {
 
 impl GitService {
     /// Stores a run that has failed with the message of `start`. If a run already has the
-    /// idempotency key, returns that run instead. The quotas of the namespace apply.
+    /// idempotency key, returns that run instead. Quotas apply, except to schedules.
     pub(crate) async fn record_failed_start(&self, start: FailedStart) -> Result<StartedRun> {
         let FailedStart { origin, name, message, details, context, key } = start;
         let id = RunSeed { now: now(), random: &mut || self.cluster.entropy() }.run_id();

@@ -296,7 +296,7 @@ impl GitService {
             Err(fault) => match self.record_schedule_failure(schedule, &fault, key).await {
                 Ok(recorded) => recorded.run,
                 Err(error) if is_temporary(&error) => return Err(error),
-                // For example, a quota refuses all runs.
+                // For example, the namespace no longer exists.
                 Err(_) => {
                     schedule.message =
                         shorten(&format!("{}{}", failed_start::MESSAGE_PREFIX, fault.0.message));

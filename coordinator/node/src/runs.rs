@@ -125,7 +125,9 @@ impl Handle {
         prepared.submission.origin = Some(Box::new(origin));
         prepared.materials.origin = None;
         let namespace = history::namespace_of(&prepared.submission);
-        self.check_storage_quota(namespace, is_pull_request, key.as_ref()).await?;
+        if !prepared.submission.is_failed_schedule_start() {
+            self.check_storage_quota(namespace, is_pull_request, key.as_ref()).await?;
+        }
         self.add_policies(&mut prepared.submission, deadline).await?;
         // The stored settings have changed the flags of the run.
         prepared.check_settings()?;

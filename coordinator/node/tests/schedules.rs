@@ -146,3 +146,46 @@ async fn a_schedule_that_cannot_start_records_a_failed_run() {
     assert!(!runs.any(|run| run["origin"]["name"] == "busy-skipped"));
     stop(&mut nodes).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_schedule_that_a_quota_refuses_leaves_a_failed_run() {
+    let mut nodes = cluster_with(1, with_key).await;
+    let node = &nodes[0];
+    let quota = json!({"namespace": "default", "hard": {"runs": "1"}});
+    assert!(node.post("/v1/quotas", quota).await.status < 300);
+    assert_eq!(node.post("/v1/runs", json!({"manifest": TASK_RUN})).await.status, 201);
+    let schedule = Schedule {
+        name: "nightly".to_owned(),
+        namespace: "default".to_owned(),
+        cron: "* * * * *".to_owned(),
+        zone: "UTC".to_owned(),
+        files: vec![("run.yaml".to_owned(), TASK_RUN.to_owned())],
+        done_ms: UNIX_EPOCH.elapsed().unwrap().as_millis() as i64 - 60_000,
+        ..Schedule::default()
+    };
+    let change = stored::change(schedule_key("default", "nightly"), &schedule, 0).unwrap();
+    node.handle().change_object(change, Instant::now() + TEST_TIMEOUT).await.unwrap();
+    let _duty = JoinSet::from_iter([node.git().start_scheduled_runs()]);
+
+    let failed = wait_until("the failed run", async || {
+        node.get("/v1/runs?status=failed").await.json()["runs"].get(0).cloned()
+    })
+    .await;
+    assert!(failed["message"].as_str().unwrap().contains("quota of unfinished runs"), "{failed}");
+    stop(&mut nodes).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_scheduled_run_keeps_the_warnings_about_its_files() {
+    let mut nodes = cluster_with(1, with_key).await;
+    let node = &nodes[0];
+    let text = "{apiVersion: tekton.dev/v1, kind: TaskRun, metadata: {generateName: t-}, spec: {
+        podTemplate: {priorityClassName: high}, taskSpec: {steps: [{name: s, image: i, script: x}]}}}";
+    let files = json!([{"name": "run.yaml", "text": text}]);
+    node.post("/v1/schedules", json!({"name": "a", "cron": "0 3 * * *", "files": files})).await;
+    let started = node.post("/v1/schedules/default/a/start", json!({})).await;
+    let id = started.json()["run"]["id"].as_str().expect("a run").to_owned();
+    let events = node.get(&format!("/v1/runs/{id}/events?kind=run-start")).await;
+    assert!(events.text().contains("priorityClassName has no effect"), "{events:?}");
+    stop(&mut nodes).await;
+}

@@ -45,6 +45,9 @@ impl Replica {
         namespace: &str,
         run: &Submission,
     ) -> Result<Option<Fault>> {
+        if run.is_failed_schedule_start() {
+            return Ok(None);
+        }
         let limits = self.objects.quota_limits(Some(namespace))?.remove(namespace);
         let Some(&limit) = limits.as_ref().and_then(|it| it.hard.get(&QuotaResource::Runs)) else {
             return Ok(None);
