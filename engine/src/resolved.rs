@@ -257,14 +257,6 @@ pub(crate) fn provenance(
     }
 }
 
-/// Removes the user name and password from a URL.
-pub(crate) fn without_credentials(text: &str) -> String {
-    let Some((scheme, rest)) = text.split_once("://") else { return text.to_owned() };
-    let host = rest.find(['/', '?', '#']).unwrap_or(rest.len());
-    let from = rest[..host].rfind('@').map_or(0, |sign| sign + 1);
-    format!("{scheme}://{}", &rest[from..])
-}
-
 impl Run {
     /// Creates events for the Tasks, Pipelines and StepActions that were fetched before the start
     /// of the run. The events contain the original times.

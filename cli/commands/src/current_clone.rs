@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use tenon_forge::{remove_credentials, to_web_url};
+use tenon_forge::{hide_possible_credentials, remove_credentials, to_web_url};
 use tenon_proto::control::v1::Repository;
 
 use crate::codes;
@@ -65,15 +65,15 @@ impl CurrentClone {
         }
     }
 
-    /// Returns the URL of the most important remote.
-    pub fn main_remote(&self) -> Option<&str> {
-        self.remotes.first().map(String::as_str)
+    /// Returns the URL of the most important remote, for messages.
+    pub fn main_remote(&self) -> Option<String> {
+        self.remotes.first().map(|url| hide_possible_credentials(url))
     }
 
     /// Returns the URLs of the remotes that can be forks of a repository.
     pub fn list_forks(&self, repository: &Repository) -> Vec<String> {
         let is_other = |url: &&String| compare_urls(url, &repository.url).is_none();
-        self.remotes.iter().filter(is_other).cloned().collect()
+        self.remotes.iter().filter(is_other).map(|url| hide_possible_credentials(url)).collect()
     }
 
     /// Returns the ID of the commit that a revision such as `HEAD~1` names.

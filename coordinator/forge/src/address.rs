@@ -1,5 +1,7 @@
 //! Conversion and comparison of repository URLs.
 
+pub use tenon_url_credentials::{hide_possible_credentials, remove_credentials};
+
 /// Converts the URL for `git clone` to the URL of the repository's web page. For example,
 /// `git@github.com:org/app.git` becomes `https://github.com/org/app`.
 pub fn to_web_url(url: &str) -> String {
@@ -67,21 +69,6 @@ pub(crate) fn path_of(url: &str) -> &str {
     rest.split_once('/').map_or("", |(_, path)| path.trim_matches('/'))
 }
 
-/// Returns the URL without the user name and password, so that it can be shown in messages.
-pub fn remove_credentials(url: &str) -> String {
-    let Some((scheme, rest)) = url.split_once("://") else { return url.to_owned() };
-    let (host, path) = match rest.split_once('/') {
-        Some((host, path)) => (host, format!("/{path}")),
-        None => (rest, String::new()),
-    };
-    // The user name in an SSH URL is not secret.
-    let host = match scheme {
-        "http" | "https" => host.rsplit('@').next().unwrap_or(host),
-        _ => host,
-    };
-    format!("{scheme}://{host}{path}")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -101,7 +88,5 @@ mod tests {
             let found = split_owner_and_name(&to_web_url(url));
             assert_eq!(found.as_ref().map(|(a, b)| (a.as_str(), b.as_str())), who, "{url}");
         }
-        assert_eq!(remove_credentials("https://me:secret@host:1/a/b"), "https://host:1/a/b");
-        assert_eq!(remove_credentials("ssh://git@host/a"), "ssh://git@host/a");
     }
 }

@@ -13,6 +13,7 @@ use tenon_tekton::pod::claim_templates;
 use tenon_tekton::rejection::Rejection;
 use tenon_tekton::trusted::is_own_annotation;
 use tenon_tekton::v1::{Param, Pipeline, PipelineRun, PipelineSpec, PipelineTask, TaskRef};
+use tenon_url_credentials::redact;
 
 use super::RunInputs;
 use super::child_pipelines::is_pipeline;
@@ -267,12 +268,12 @@ pub(crate) fn resolve_pipeline_task(
 /// reference, uses the same description as Tekton.
 fn reference_name(name: &str, resolver: &str, params: &[Param]) -> String {
     if !name.is_empty() {
-        return resolved::without_credentials(name);
+        return redact(name);
     }
     let mut text = format!("resolver type {resolver}\n");
     for param in params.iter().filter(|param| matches!(&*param.name, "name" | "url")) {
         let value = param.value.as_str().unwrap_or_default();
-        text += &format!("{} = {}\n", param.name, resolved::without_credentials(value));
+        text += &format!("{} = {}\n", param.name, redact(value));
     }
     text
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+pub use tenon_url_credentials::redact;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -83,22 +84,6 @@ impl std::fmt::Display for Reference {
     }
 }
 
-/// Removes credentials from all URLs in a text. These are the parts between `://` and `@`.
-pub fn redact(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    let mut rest = text;
-    while let Some(at) = rest.find("://") {
-        let (before, after) = rest.split_at(at + 3);
-        out.push_str(before);
-        let host = after.find(|c: char| "/?# \t\n".contains(c)).unwrap_or(after.len());
-        rest = match after[..host].rfind('@') {
-            Some(sign) => &after[sign + 1..],
-            None => after,
-        };
-    }
-    out + rest
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -109,18 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn credentials_are_removed_from_texts() {
-        for (text, shown) in [
-            ("https://me:secret@host/a", "https://host/a"),
-            ("clone of 'https://t:a@b@host' failed", "clone of 'https://host' failed"),
-            ("https://me:it's\"secret@host/a", "https://host/a"),
-            ("https://host/a@b", "https://host/a@b"),
-            ("git@host:a", "git@host:a"),
-            ("a https://x@h/ b http://y:z@i", "a https://h/ b http://i"),
-            ("https://", "https://"),
-        ] {
-            assert_eq!(redact(text), shown);
-        }
+    fn a_reference_is_shown_without_credentials() {
         let shown = reference(&[("url", "https://u:p@h/r"), ("revision", "v1")]).to_string();
         assert_eq!(shown, "git url=https://h/r,revision=v1");
     }

@@ -31,19 +31,13 @@ fn add_command(repository: &Object) -> CommandLine {
     let params = params
         .filter_map(|param| Some(format!("{}={}", text(&param["name"])?, text(&param["value"])?)));
     CommandLine::new("tenon repos add")
-        .argument(&without_credentials(text(&spec["url"]).unwrap_or_default()), "URL")
+        .argument(&tenon_forge::hide_possible_credentials(text(&spec["url"]).unwrap_or_default()), "URL")
         .option("--name", name_or(&repository.name, "NAME"))
         .namespace(repository.namespace.as_deref())
         .options("--forge", forge)
         .options("-p", params)
         .code("--token-file FILE")
         .code("--webhook")
-}
-
-fn without_credentials(url: &str) -> String {
-    let Some((scheme, rest)) = url.split_once("://") else { return url.to_owned() };
-    let authority = rest.split('/').next().unwrap_or(rest);
-    format!("{scheme}://{}", &rest[authority.rfind('@').map_or(0, |at| at + 1)..])
 }
 
 fn describe_omitted_settings(repository: &Object) -> Option<String> {

@@ -95,7 +95,8 @@ async fn select_repository(
     };
     let all = client.list_repositories(ListRepositoriesRequest::default()).await?.repositories;
     clone.find_repository(&all)?.cloned().ok_or_else(|| {
-        let (message, url) = match clone.main_remote() {
+        let remote = clone.main_remote();
+        let (message, url) = match remote.as_deref() {
             Some(url) => (format!("{url} is not among the repositories that you can see"), url),
             None => ("this clone has no remote".to_owned(), "URL"),
         };

@@ -308,7 +308,7 @@ impl Api {
 /// the end.
 pub(super) fn check_url(url: &str) -> Result<String> {
     let wrong = |why: &str, hint: &str| {
-        let message = format!("{why}: {}", tenon_forge::remove_credentials(url));
+        let message = format!("{why}: {}", tenon_forge::hide_possible_credentials(url));
         Err(Fault::new(codes::INVALID_URL, message).hint(hint).field("url"))
     };
     let help = "use, for example, https://github.com/ORG/NAME, or file:///srv/git/NAME.git for a \
@@ -325,8 +325,7 @@ pub(super) fn check_url(url: &str) -> Result<String> {
     if rest.is_empty() || url.starts_with('-') || !url.chars().all(is_plain) {
         return wrong("this is not a valid URL of a repository", help);
     }
-    let host = rest.split('/').next().unwrap_or_default();
-    if scheme.starts_with("http") && host.contains('@') {
+    if tenon_forge::remove_credentials(url) != url {
         return wrong(
             "the URL must not contain a user name or a password",
             "specify the token with --token-file",

@@ -95,18 +95,10 @@ fn edit_config(config: &mut GitConfig, has_lfs_objects: bool) {
 
 /// Returns a URL without its password or token, or `None` if the text is not a URL.
 fn remove_credentials(url: &str) -> Option<String> {
-    let (scheme, rest) = url.split_once("://")?;
-    let authority = rest.split('/').next().unwrap_or(rest);
-    // A password can contain a slash.
-    let login =
-        authority.rfind('@').or_else(|| rest.rfind('@').filter(|_| authority.contains(':')));
-    let address = login.map_or(rest, |end| &rest[end + 1..]);
-    let address = address.split('?').next().unwrap_or(address);
-    // SSH needs the user name. In other URLs, it can be a token.
-    match login.filter(|_| scheme.contains("ssh")).and_then(|end| rest[..end].split(':').next()) {
-        Some(user) => Some(format!("{scheme}://{user}@{address}")),
-        None => Some(format!("{scheme}://{address}")),
-    }
+    let mut url = url.contains("://").then(|| tenon_url_credentials::remove_credentials(url))?;
+    // A query can contain a token too.
+    url.truncate(url.find('?').unwrap_or(url.len()));
+    Some(url)
 }
 
 /// Hard links would be faster, but a step could then change the user's objects.
