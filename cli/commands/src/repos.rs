@@ -132,18 +132,15 @@ async fn add_repository(client: &Client, args: &ReposAddArgs) -> Result<(), Fail
             .as_deref()
             .map(|file| read_file("--app-key-file", file))
             .transpose()?,
-        require_access: false,
+        require_access: connect::requires_access(args),
+        require_credentials: true,
         change_url: args.change_url,
     };
     let known = match args.namespace.is_some() || !args.deny_fork_secret.is_empty() {
         true => client.list_repositories(ListRepositoriesRequest::default()).await?.repositories,
         false => Vec::new(),
     };
-    let added = if connect::requires_access(args) {
-        access::add_accessible_repository(client, request).await?
-    } else {
-        client.add_repository(request).await?
-    };
+    let added = access::add_accessible_repository(client, request).await?;
     let repository = added.repository.clone().unwrap_or_default();
     if args.output == Output::Pretty {
         let mut text = format_repository(&repository);

@@ -51,7 +51,9 @@ mod tests;
 mod webhook;
 mod webhook_settings;
 
-pub use address::{hide_possible_credentials, is_same_server, remove_credentials, split_owner_and_name, to_web_url};
+pub use address::{
+    hide_possible_credentials, is_same_server, remove_credentials, split_owner_and_name, to_web_url,
+};
 pub use admission::{Admission, UserTrust, decide_admission};
 pub use api::{ApiCall, CallOutcome, RepositoryApi, interpret_response};
 pub use app::{App, build_access_token_call, build_installation_call, parse_access_token};

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-pub use tenon_url_credentials::redact;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+pub use tenon_url_credentials::redact;
 
 /// A reference to a remote object, such as a Task in a Git repository. All variables in it have
 /// already been substituted.

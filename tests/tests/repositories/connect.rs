@@ -309,6 +309,16 @@ fn on_a_terminal_only_a_repository_that_the_cluster_can_access_is_added() {
 }
 
 #[test]
+fn a_script_fails_if_the_forge_refuses_the_token() {
+    let fleet = Fleet::start(1);
+    let forge = Forge::start(&fleet, GITHUB);
+    let output = forge.add_command(&fleet, "expired", &[]).output().unwrap();
+    assert_eq!(output.status.code(), Some(3));
+    assert_contains(&String::from_utf8_lossy(&output.stderr), &["was not added"]);
+    assert_eq!(fleet.json(&["repos", "list"]), json!([]));
+}
+
+#[test]
 fn a_script_can_add_a_repository_while_its_server_is_unreachable() {
     let fleet = Fleet::start(1);
     // The socket reserves the port. It refuses connections, because it does not listen.

@@ -31,7 +31,10 @@ fn add_command(repository: &Object) -> CommandLine {
     let params = params
         .filter_map(|param| Some(format!("{}={}", text(&param["name"])?, text(&param["value"])?)));
     CommandLine::new("tenon repos add")
-        .argument(&tenon_forge::hide_possible_credentials(text(&spec["url"]).unwrap_or_default()), "URL")
+        .argument(
+            &tenon_forge::hide_possible_credentials(text(&spec["url"]).unwrap_or_default()),
+            "URL",
+        )
         .option("--name", name_or(&repository.name, "NAME"))
         .namespace(repository.namespace.as_deref())
         .options("--forge", forge)

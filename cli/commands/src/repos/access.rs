@@ -16,12 +16,11 @@ pub fn find_problem(checks: &[RepositoryCheck]) -> Option<&str> {
     ACCESS_CHECKS.iter().find_map(find_failed).map(|check| check.message.as_str())
 }
 
-/// Stores the settings of a repository, unless the cluster cannot access it with them.
+/// Stores the settings of a repository, unless they fail the check that the request asks for.
 pub async fn add_accessible_repository(
     client: &Client,
     request: AddRepositoryRequest,
 ) -> Result<AddRepositoryResponse, Failure> {
-    let request = AddRepositoryRequest { require_access: true, ..request };
     with_server_timeout(client).add_repository(request).await.map_err(|error| {
         if error.code() == codes::INVALID_REPOSITORY_ACCESS {
             Failure { exit: Exit::Environment, ..Failure::from(error) }

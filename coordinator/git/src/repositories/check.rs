@@ -9,6 +9,7 @@ use tenon_engine::origin::Starter;
 use tenon_fault::{Fault, Result, codes};
 use tenon_forge::{Event, EventKind, Repository, compare_refs, parse_ref_name};
 use tenon_proto::control::v1::RepositoryCheck;
+use tenon_resolve::git::ProgramOutput;
 use tenon_schedule::Schedule;
 use tenon_service::object_keys::SCHEDULE;
 use tenon_service::{StepError, stored};
@@ -60,6 +61,15 @@ pub struct InspectionOptions {
     pub probes_statuses: bool,
     /// Whether to generate a pipeline for a repository that has none.
     pub suggests_pipeline: bool,
+}
+
+/// The problems that prevent storing the settings of a repository.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum AccessCheck {
+    /// Everything that keeps the cluster from reading the repository.
+    Full,
+    /// Only credentials that the server refuses.
+    Credentials,
 }
 
 /// The results of all checks of a repository.
@@ -280,18 +290,36 @@ impl GitService {
 
     /// Returns the reason why the cluster cannot access a repository with its URL and credentials, or
     /// `None` if it can. The repository does not need to be stored.
-    pub async fn find_access_problem(&self, repository: &Repository) -> Result<Option<String>> {
+    pub async fn find_access_problem(
+        &self,
+        repository: &Repository,
+        check: AccessCheck,
+    ) -> Result<Option<String>> {
+        if check == AccessCheck::Credentials
+            && repository.token.is_none()
+            && repository.app.is_none()
+        {
+            return Ok(None);
+        }
         let _slot = self.shared.fetch_slots.acquire(&repository.namespace).await;
         let forge = self.detect_forge(repository).await?;
         let repository = Repository { forge, ..repository.clone() };
         let client = self.create_forge_client(&repository)?;
         let repository = match with_token(&client, &repository).await {
             Ok(repository) => repository,
-            Err(error) => return Ok(Some(error.to_string())),
+            Err(error) => {
+                let counts = check == AccessCheck::Full || matches!(error, StepError::Permanent(_));
+                return Ok(counts.then(|| error.to_string()));
+            }
         };
         // Git can read a public repository even with a wrong token.
         if is_token_rejected(&client, &repository).await {
             return Ok(Some(UNKNOWN_TOKEN.to_owned()));
+        }
+        if check == AccessCheck::Credentials {
+            let is_denied =
+                self.list_head(&repository).await.is_some_and(|output| output.is_denied());
+            return Ok(is_denied.then(|| "its Git server refuses the token".to_owned()));
         }
         Ok(match self.fetch_main_branch(&repository).await {
             Err(StepError::Permanent(_)) if self.is_empty_repository(&repository).await => None,
@@ -312,10 +340,15 @@ impl GitService {
 
     /// Returns whether a repository can be read, but its default branch has no commits.
     async fn is_empty_repository(&self, repository: &Repository) -> bool {
-        let Ok(mut git) = self.configure_git(repository).await else { return false };
+        let output = self.list_head(repository).await;
+        output.is_some_and(|output| output.status.success() && output.stdout.is_empty())
+    }
+
+    /// Asks the server for the default branch's commit. Returns `None` if Git cannot be run.
+    async fn list_head(&self, repository: &Repository) -> Option<ProgramOutput> {
+        let mut git = self.configure_git(repository).await.ok()?;
         let list = ["ls-remote", "--quiet", "--", &repository.url, "HEAD"];
-        let output = run_with_credentials(&mut git, repository, &self.checkout_dir(), &list).await;
-        output.is_ok_and(|output| output.status.success() && output.stdout.is_empty())
+        run_with_credentials(&mut git, repository, &self.checkout_dir(), &list).await.ok()
     }
 
     /// Returns a failed check for each Secret or key that the files need but that is not stored.

@@ -112,7 +112,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 pub use self::activity::describe_starter;
-pub use self::check::{Inspection, InspectionOptions, repository_command};
+pub use self::check::{AccessCheck, Inspection, InspectionOptions, repository_command};
 pub use self::check_store::{CheckRecords, StatusRejection};
 use self::comparison_schedule::{ComparisonSchedule, Listing, MIN_LIST_INTERVAL};
 use self::leader_cache::LeaderCache;

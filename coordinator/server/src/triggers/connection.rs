@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tenon_fault::{Fault, Result, codes};
 use tenon_forge::{Delivery, Event, Forge, Repository, Stage};
-use tenon_git::repositories::{InspectionOptions, repository_command};
+use tenon_git::repositories::{AccessCheck, InspectionOptions, repository_command};
 use tenon_proto::control::v1::{
     ConnectRepositoryRequest, ConnectRepositoryResponse, RepositoryCheck, TestRepositoryRequest,
     TestRepositoryResponse,
@@ -118,15 +118,16 @@ impl Api {
         &self,
         repository: &Repository,
         stored: Option<&Repository>,
+        check: AccessCheck,
         context: &RequestContext,
     ) -> Result<()> {
         if let Some(stored) = stored
             && self.is_private_for_caller(repository, context).await?
         {
-            return self.check_private_access(repository, stored, context).await;
+            return self.check_private_access(repository, stored, check, context).await;
         }
         let problem =
-            self.before_deadline(context, self.git.find_access_problem(repository)).await?;
+            self.before_deadline(context, self.git.find_access_problem(repository, check)).await?;
         let Some(problem) = problem else { return Ok(()) };
         let outcome = if stored.is_none() { "was not added" } else { "was not changed" };
         let message = format!("the repository {} {outcome}: {problem}", repository.name);
@@ -155,11 +156,13 @@ impl Api {
         &self,
         repository: &Repository,
         stored: &Repository,
+        check: AccessCheck,
         context: &RequestContext,
     ) -> Result<()> {
         let (token, app) = (repository.token.clone(), repository.app.clone());
         let checked = Repository { token, app, ..stored.clone() };
-        let problem = self.before_deadline(context, self.git.find_access_problem(&checked)).await?;
+        let problem =
+            self.before_deadline(context, self.git.find_access_problem(&checked, check)).await?;
         if problem.is_none() {
             return Ok(());
         }

@@ -3,6 +3,7 @@
 use tenon_engine::Time;
 use tenon_fault::{Fault, Result, codes};
 use tenon_forge::{AppWebhook, Repository as StoredRepository, is_same_server};
+use tenon_git::repositories::AccessCheck;
 use tenon_git::repositories::organisations::derive_name;
 use tenon_id_tokens::Issuer;
 use tenon_proto::control::v1::{
@@ -145,8 +146,12 @@ impl Api {
                 is_limited || !sets_secret && repository.has_restricted_addresses;
         }
         // Other changes, such as making a repository private, must work while its server is down.
-        if request.require_access && (has_new_url || !has_same_access(&repository, &previous)) {
-            self.check_access(&repository, (!is_new).then_some(&previous), &context).await?;
+        if (request.require_access || request.require_credentials)
+            && (has_new_url || !has_same_access(&repository, &previous))
+        {
+            let check =
+                if request.require_access { AccessCheck::Full } else { AccessCheck::Credentials };
+            self.check_access(&repository, (!is_new).then_some(&previous), check, &context).await?;
         }
         if request.fork_token.is_some() || has_new_url {
             let check = self.git.require_read_only_fork_token(&repository);
