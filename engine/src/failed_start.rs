@@ -61,7 +61,7 @@ impl Submission {
             && self
                 .origin
                 .as_ref()
-                .is_some_and(|origin| origin.started_by.kind == StarterKind::Schedule)
+                .is_some_and(|origin| origin.starter.kind == StarterKind::Schedule)
     }
 }
 

@@ -151,16 +151,16 @@ async fn a_schedule_that_cannot_start_records_a_failed_run() {
 async fn a_schedule_that_a_quota_refuses_leaves_a_failed_run() {
     let mut nodes = cluster_with(1, with_key).await;
     let node = &nodes[0];
-    let quota = json!({"namespace": "default", "hard": {"runs": "1"}});
+    let quota = json!({"namespace": "default", "name": "small", "hard": {"count/pipelineruns.tekton.dev": "1"}});
     assert!(node.post("/v1/quotas", quota).await.status < 300);
     assert_eq!(node.post("/v1/runs", json!({"manifest": TASK_RUN})).await.status, 201);
     let schedule = Schedule {
         name: "nightly".to_owned(),
         namespace: "default".to_owned(),
         cron: "* * * * *".to_owned(),
-        zone: "UTC".to_owned(),
+        catches_up: true,
         files: vec![("run.yaml".to_owned(), TASK_RUN.to_owned())],
-        done_ms: UNIX_EPOCH.elapsed().unwrap().as_millis() as i64 - 60_000,
+        created_ms: UNIX_EPOCH.elapsed().unwrap().as_millis() as i64 - HOUR_MS,
         ..Schedule::default()
     };
     let change = stored::change(schedule_key("default", "nightly"), &schedule, 0).unwrap();
