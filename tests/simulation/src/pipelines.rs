@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 use tenon_engine::command::RunObject;
+use tenon_engine::run_context::RunContext;
 use tenon_engine::{RunId, Submission};
 use tenon_journal::disk::sim::Random;
-use tenon_replica::command::GENERATION;
+use tenon_replica::command::{GENERATION, PREVIOUS_GENERATION};
 use tenon_tekton::flags::Coschedule;
 use tenon_tekton::v1::{PipelineRun, TaskRun};
 
@@ -64,19 +65,18 @@ pub fn random_run(random: &mut Random, name: &str, body: u64, shares: bool) -> (
         spec["status"] = json!("PipelineRunPending");
     }
     let mut object = json!({"metadata": metadata, "spec": spec});
-    // The other runs follow the rules of an older release, as during an upgrade.
-    let is_current = !random.one_in(4);
-    let several_claims = is_current && random.one_in(3);
+    // Some runs follow the rules of the previous release, as during an upgrade.
+    let generation = if random.one_in(8) { PREVIOUS_GENERATION } else { GENERATION };
+    let several_claims = random.one_in(3);
     if random.below(5) < 3 {
-        let options =
-            WorkspaceOptions { shared_claims: shares, separate: is_current, several_claims };
+        let options = WorkspaceOptions { shared_claims: shares, separate: true, several_claims };
         add_workspaces(random, &mut object, options);
     }
     let object: PipelineRun = serde_json::from_value(object).expect("a PipelineRun");
     let mut submission = submission(RunObject::PipelineRun(Box::new(object)));
     submission.can_be_released = true;
     submission.parallel = parallel;
-    submission.context.get_or_insert_default().generation = is_current.then_some(GENERATION);
+    submission.context = Some(Box::new(RunContext::with_rules(generation)));
     if several_claims {
         submission.flags.coschedule = Coschedule::Disabled;
     }
@@ -99,7 +99,7 @@ fn submission(run: RunObject) -> Submission {
         resolved: Default::default(),
         to_resolve: false,
         materials_size: None,
-        context: Some(Box::default()),
+        context: Some(Box::new(RunContext::with_rules(GENERATION))),
         delegated: false,
         origin: None,
     }
