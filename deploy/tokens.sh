@@ -1,6 +1,6 @@
 #!/bin/sh
-# Creates the join tokens for the services in deploy/compose.yaml, and prints them as an environment file.
-# Each token is valid once, for an hour. Usage: deploy/tokens.sh > deploy/.env
+# Creates the join tokens for the services in deploy/compose.yaml, and writes them to deploy/.env.
+# Each token is valid once, for an hour. Only its owner can read the file, because it also contains the admin token.
 set -eu
 cd "$(dirname "$0")"
 compose=${COMPOSE:-docker compose}
@@ -17,15 +17,24 @@ done
 # Only root in the container can read the file with the admin token.
 admin=$(docker cp "$first:/data/admin.token" - | tar -xO)
 token() {
-    docker exec -e TENON_TOKEN="$admin" "$first" /tenon tokens join "$@" \
+    TENON_TOKEN=$admin docker exec -e TENON_TOKEN "$first" /tenon tokens join "$@" \
         --server https://127.0.0.1:7070
 }
-echo "TENON_TOKEN=$admin"
-echo "TENON_IMAGE=${TENON_IMAGE:-tenon}"
-echo "TENON_BOOTSTRAP=false"
-for node in C2 C3; do
-    echo "TENON_JOIN_$node=$(token --node)"
-done
-for agent in a1 a2 a3; do
-    echo "TENON_JOIN_$(echo "$agent" | tr a-z A-Z)=$(token --agent "$agent")"
-done
+# An existing file may be readable by others, so a new one replaces it.
+new=$(mktemp .env.XXXXXX)
+trap 'rm -f "$new"' EXIT
+{
+    echo "TENON_TOKEN=$admin"
+    echo "TENON_IMAGE=${TENON_IMAGE:-tenon}"
+    echo "TENON_BOOTSTRAP=false"
+    for node in C2 C3; do
+        join=$(token --node)
+        echo "TENON_JOIN_$node=$join"
+    done
+    for agent in a1 a2 a3; do
+        join=$(token --agent "$agent")
+        echo "TENON_JOIN_$(echo "$agent" | tr a-z A-Z)=$join"
+    done
+} >"$new"
+mv -f "$new" .env
+echo "the tokens are in deploy/.env" >&2
