@@ -38,9 +38,6 @@ impl World {
         if !hash_of((self.seed, "directories")).is_multiple_of(2) {
             return;
         }
-        let context = submission.context.get_or_insert_default();
-        context.has_warm_caches = true;
-        context.generation = Some(tenon_replica::command::GENERATION);
         let RunObject::PipelineRun(run) = &mut submission.run else { return };
         let Some(spec) = &mut run.spec.pipeline_spec else { return };
         let tasks = spec.tasks.iter_mut().chain(&mut spec.finally);
