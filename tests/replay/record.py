@@ -8,10 +8,12 @@ import subprocess
 from pathlib import Path
 
 import caching
+import failures
 import limits
 import listeners
 import origins
 import scenarios
+import workspaces
 from cluster import start_cluster
 
 # The scenarios for caches and origins add an agent for containers. They come last, because tasks
@@ -25,11 +27,19 @@ SCENARIOS = [
     scenarios.quotas,
     scenarios.artifacts,
     scenarios.test_reports,
+    failures.fail_fast,
+    failures.kept_rows,
+    failures.warnings,
+    failures.missing_objects,
+    workspaces.separate_workspaces,
+    workspaces.several_agents,
+    workspaces.nested_runs,
     limits.fixed_limits,
     limits.waiting_pods,
     limits.cluster_memory,
     scenarios.lost_agent,
     scenarios.caches,
+    failures.allowed_hosts,
     caching.build_caches,
     caching.task_keys,
     origins.pushes_and_pull_requests,

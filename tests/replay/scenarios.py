@@ -99,7 +99,12 @@ def concurrency_groups(cluster):
             "tenon.dev/concurrency-policy": policy,
         }
         run = pipeline_run(policy, gate(), annotations=annotations, params=params(target=policy))
-        runs = [cluster.submit(run) for _ in range(4)]
+        runs = []
+        for _ in range(4):
+            runs.append(cluster.submit(run))
+            if policy == "cancel-running":
+                # The next run would otherwise replace this one while it still waits.
+                cluster.wait_for_event(runs[-1], "task-start", "gate")
         ended = {"queue": [], "cancel-running": runs[:2], "reject": runs[2:]}[policy]
         for run in runs:
             if run not in ended:
