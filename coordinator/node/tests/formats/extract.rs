@@ -34,6 +34,8 @@ const SKIPPED_KINDS: &[&str] = &[
     "engine",
     "events",
     "has-build-caches",
+    "has-claim-copies",
+    "has-required-objects",
     "has-run-context",
     "has-warm-caches",
     "materials",
@@ -167,7 +169,8 @@ impl Records {
                 // `zstd` prints the first frame, and then fails at the bytes that follow it.
                 let state = Command::new("zstd").arg("-dc").stdin(file).output().unwrap().stdout;
                 if let [ENGINE_VERSION, json @ ..] = state.as_slice() {
-                    self.add("engine", json);
+                    // If another state follows without a gap, `zstd` prints that one too.
+                    self.add("engine", json.split(|byte| *byte == ENGINE_VERSION).next().unwrap());
                 }
             }
         }
