@@ -1,6 +1,8 @@
 //! Runs that grow after parsing fail alone, with the name of the limit. The submissions are not
 //! validated, like those in a stored log.
 
+use std::ops::Range;
+
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 use serde_json::{Value, json};
@@ -9,6 +11,7 @@ use tenon_engine::custom::Decision;
 use tenon_engine::event::Status;
 use tenon_engine::report::{ArtifactFiles, Outcome, Report, StepEnd};
 use tenon_engine::rerun::{KeptTask, Rerun};
+use tenon_engine::run_context::GENERATION;
 use tenon_engine::{Command, Engine, RunId, RunObject, Submission, Time, VerifiedOrigin, Work};
 use tenon_tekton::budget::{Exceeded, MAX_SIZE};
 
@@ -127,8 +130,7 @@ fn steps_that_declare_thousands_of_artifacts() {
 
 #[test]
 fn a_run_keeps_only_the_valid_artifacts_of_a_step() {
-    let mut run = pipeline(json!({"tasks": [task("t", &[], json!({}))]}));
-    run.context.get_or_insert_default().has_warm_caches = true;
+    let run = pipeline(json!({"tasks": [task("t", &[], json!({}))]}));
     let mut sim = Sim::new(run).does("t", &[AgentBehavior::Hangs]);
     sim.settle();
     let attempt = sim.attempt("t");
@@ -377,19 +379,20 @@ fn a_concurrency_key_cannot_grow() {
 }
 
 #[test]
-fn large_runs_of_a_namespace_share_a_limit_that_leaves_room_for_the_main_branch() {
+fn large_runs_before_generation_16_share_a_limit_that_leaves_room_for_the_main_branch() {
     let mut engine = Engine::new();
     // The Secrets of other runs use all but 9 MiB of the limits for forks and for manual runs.
     let origins = [super::origins::fork(7), super::origins::manual()];
     for (number, origin) in (100..110).zip(origins.into_iter().cycle()) {
         let run = task_run(json!({"taskSpec": script("true")}));
         let run = Submission { materials_size: Some(50 << 20), ..run };
-        let id = submit(&mut engine, number, origin, run);
+        let id = submit(&mut engine, number, origin, with_generation(15, run));
         assert!(engine.outcome(id).is_none());
     }
     let mut submit = |number: u128, origin, copies: usize| {
         let steps = script(&"$(params.a)".repeat(copies));
         let run = task_run(json!({"params": [param("a", text(100))], "taskSpec": steps}));
+        let run = with_generation(14, run);
         let run_id = RunId(ulid::Ulid(number));
         let submission = Box::new(Submission { run_id, ..super::origins::with(origin, run) });
         engine.apply(Command::Submit { time: Time(1), submission });
@@ -404,7 +407,13 @@ fn large_runs_of_a_namespace_share_a_limit_that_leaves_room_for_the_main_branch(
 
 #[test]
 fn secrets_and_config_maps_count_towards_the_shared_limit_even_while_a_run_waits() {
-    for status in ["", "TaskRunPending"] {
+    // Since generation 16, started runs and waiting runs each have their own 256 MiB.
+    for (generation, status, first_refused) in [
+        (GENERATION, "", 64),
+        (GENERATION, "TaskRunPending", 48),
+        (14, "", 35),
+        (14, "TaskRunPending", 35),
+    ] {
         let mut engine = Engine::new();
         let refused = (1..100).find_map(|number| {
             let run = task_run(json!({"status": status, "taskSpec": script("true")}));
@@ -414,21 +423,19 @@ fn secrets_and_config_maps_count_towards_the_shared_limit_even_while_a_run_waits
                 can_be_released: true,
                 host_limits: Default::default(),
                 materials_size: Some(8 << 20),
-                ..super::origins::with(super::origins::fork(7), run)
+                ..super::origins::with(super::origins::fork(7), with_generation(generation, run))
             });
             engine.apply(Command::Submit { time: Time(1), submission });
             engine.outcome(run_id).map(|outcome| (number, outcome.message))
         });
         let (number, message) = refused.unwrap();
         assert!(message.contains("common size limit of 256 MiB"), "{status}: {message}");
-        assert_eq!(number, 35);
+        assert_eq!(number, first_refused, "{generation} {status}");
     }
 }
 
-/// Submits a run with the limits of the current release.
 fn submit(engine: &mut Engine, number: u128, origin: VerifiedOrigin, mut run: Submission) -> RunId {
     run.run_id = RunId(ulid::Ulid(number));
-    run.context.get_or_insert_default().has_warm_caches = true;
     let submission = Box::new(super::origins::with(origin, run));
     engine.apply(Command::Submit { time: Time(1), submission });
     RunId(ulid::Ulid(number))
@@ -436,23 +443,31 @@ fn submit(engine: &mut Engine, number: u128, origin: VerifiedOrigin, mut run: Su
 
 #[test]
 fn small_runs_share_a_limit_in_their_namespace_and_in_the_cluster() {
+    // Since generation 16, half of the runs wait, and a full cluster still starts a few runs.
+    assert_accepted_runs(GENERATION, 1060..1100, 30..45);
+    assert_accepted_runs(15, 800..820, 0..10);
+}
+
+/// Submits small runs to five namespaces until each refuses one. The first four fill the cluster.
+#[track_caller]
+fn assert_accepted_runs(generation: u32, with_room: Range<usize>, without_room: Range<usize>) {
     let mut engine = Engine::new();
     let mut numbers = 1..;
     let mut count_accepted = |origin: VerifiedOrigin| {
         let is_accepted = |number: &u128| {
             let run = task_run(json!({"taskSpec": script("true")}));
             let run = Submission { materials_size: Some(480 << 10), ..run };
-            let id = submit(&mut engine, *number, origin.clone(), run);
+            let id = submit(&mut engine, *number, origin.clone(), with_generation(generation, run));
             engine.outcome(id).is_none()
         };
-        numbers.by_ref().take(1000).take_while(is_accepted).count()
+        numbers.by_ref().take(2000).take_while(is_accepted).count()
     };
     let counts = ["a", "b", "c", "d", "e"].map(|name| {
         count_accepted(VerifiedOrigin { namespace: name.into(), ..super::origins::manual() })
     });
-    assert!(counts[..4].iter().all(|count| (800..820).contains(count)), "{counts:?}");
-    assert!(counts[4] < 10, "{counts:?}");
-    assert!(count_accepted(super::origins::main_branch()) > 800);
+    assert!(counts[..4].iter().all(|count| with_room.contains(count)), "{counts:?}");
+    assert!(without_room.contains(&counts[4]), "{counts:?}");
+    assert!(with_room.contains(&count_accepted(super::origins::main_branch())));
 }
 
 /// Returns a run in the concurrency group `key`. Its script repeats 100 kB `copies` times.
@@ -535,13 +550,12 @@ fn many_settings_for_one_task() {
     fails_alone(Sim::new(submission), "million operations");
 }
 
-/// Creates a run with warm caches and a matrix of 256 tasks, which have these annotations and params.
+/// Creates a run with a matrix of 256 tasks, which have these annotations and params.
 fn cached_matrix(annotations: &[(&str, &str)], params: Vec<Value>) -> Submission {
     let mut spec = script("true");
     spec["params"] = [vec![json!({"name": "n", "type": "string"})], params].concat().into();
     let matrix = json!({"params": [param("n", numbers(256))]});
     let mut run = pipeline(json!({"tasks": [{"name": "t", "matrix": matrix, "taskSpec": spec}]}));
-    run.context.get_or_insert_default().has_warm_caches = true;
     let annotations = annotations.iter().map(|(key, text)| (key.to_string(), text.to_string()));
     run.run.metadata_mut().annotations.extend(annotations);
     run
@@ -557,8 +571,7 @@ fn the_cache_lookups_of_a_command_share_the_limit_for_operations() {
     let mut run = pipeline(json!({"tasks": [{"name": "t", "matrix": matrix, "taskSpec": spec}]}));
     run.run.metadata_mut().annotations.insert("tenon.dev/cache".into(), "true".into());
     // The run of an older release replays as before.
-    assert_eq!(Sim::new(run.clone()).engine.pending_work_of(RUN).len(), 8);
-    run.context.get_or_insert_default().has_warm_caches = true;
+    assert_eq!(Sim::new(with_generation(14, run.clone())).engine.pending_work_of(RUN).len(), 8);
     fails_alone(Sim::new(run), "million operations");
 }
 
@@ -599,7 +612,6 @@ fn lists_of_paths_are_charged_even_if_they_are_invalid() {
 fn a_large_param_does_not_invalidate_the_inputs_of_its_task() {
     let params = [param("notes", text(1_500)), param("dir", "src")];
     let mut run = task_run(json!({"params": params, "taskSpec": script("true")}));
-    run.context.get_or_insert_default().has_warm_caches = true;
     run.run.metadata_mut().annotations.insert("tenon.dev/inputs".into(), "$(params.dir)".into());
     let sim = Sim::new(run);
     let work = sim.engine.pending_work_of(RUN);
@@ -609,11 +621,10 @@ fn a_large_param_does_not_invalidate_the_inputs_of_its_task() {
 
 #[test]
 fn the_output_of_a_step_does_not_repeat_a_long_display_name() {
-    for (is_new, expected) in [(true, 256), (false, 100 << 10)] {
+    for (generation, expected) in [(GENERATION, 256), (14, 100 << 10)] {
         let step = json!({"name": "s", "image": "busybox", "displayName": text(100)});
-        let mut run = pipeline(json!({"tasks": [{"name": "t", "taskSpec": {"steps": [step]}}]}));
-        run.context.get_or_insert_default().has_warm_caches = is_new;
-        let mut sim = Sim::new(run).does("t", &[AgentBehavior::Hangs]);
+        let run = pipeline(json!({"tasks": [{"name": "t", "taskSpec": {"steps": [step]}}]}));
+        let mut sim = Sim::new(with_generation(generation, run)).does("t", &[AgentBehavior::Hangs]);
         sim.settle();
         let (time, container, attempt) = (sim.now, "s".to_owned(), sim.attempt("t"));
         let output = Report::Output { time, container, sidecar: false, lines: 1, chunk: vec![0] };
@@ -625,34 +636,32 @@ fn the_output_of_a_step_does_not_repeat_a_long_display_name() {
 
 #[test]
 fn decisions_about_a_matrix_count_towards_the_size_of_the_run() {
-    for is_new in [true, false] {
-        let mut run = pipeline(json!({"tasks": [{
+    for (generation, has_limit) in [(GENERATION, true), (14, false)] {
+        let run = pipeline(json!({"tasks": [{
             "name": "a",
             "taskRef": {"apiVersion": "tenon.dev/v1", "kind": "Approval"},
             "matrix": {"params": [param("message", numbers(200))]},
         }]}));
-        run.context.get_or_insert_default().has_warm_caches = is_new;
-        let mut sim = Sim::new(run);
+        let mut sim = Sim::new(with_generation(generation, run));
         for by in numbers(50) {
             let (time, run, task) = (sim.now, sim.run, "a".to_owned());
             let decision = Decision { by, roles: vec![], time, approved: true, message: text(4) };
             sim.apply(Command::Decide { time, run, task, decision });
         }
         let reason = sim.engine.outcome(sim.run).map(|outcome| outcome.reason);
-        assert_eq!(reason.as_deref(), is_new.then_some("LimitExceeded"));
+        assert_eq!(reason.as_deref(), has_limit.then_some("LimitExceeded"));
     }
 }
 
 #[test]
 fn the_name_of_a_sidecar_has_a_limit() {
-    for is_new in [true, false] {
+    for (generation, has_limit) in [(GENERATION, true), (14, false)] {
         let mut spec = script("true");
         spec["sidecars"] = json!([{"name": text(1), "image": "busybox"}]);
-        let mut run = task_run(json!({"taskSpec": spec}));
-        run.context.get_or_insert_default().has_warm_caches = is_new;
-        let sim = Sim::new(run);
+        let run = task_run(json!({"taskSpec": spec}));
+        let sim = Sim::new(with_generation(generation, run));
         let outcome = sim.engine.outcome(sim.run);
-        assert_eq!(outcome.is_some_and(|it| it.message.contains("limit of 253 bytes")), is_new);
+        assert_eq!(outcome.is_some_and(|it| it.message.contains("limit of 253 bytes")), has_limit);
     }
 }
 
@@ -667,8 +676,7 @@ fn the_escapes_and_entries_of_results_count_towards_the_size_of_the_run() {
         ("list", format!("[{entries}]"), true),
         ("object", format!("{{{entries}}}"), false),
     ] {
-        let mut run = pipeline(json!({"tasks": [{"name": "t", "taskSpec": script("true")}]}));
-        run.context.get_or_insert_default().has_warm_caches = true;
+        let run = pipeline(json!({"tasks": [{"name": "t", "taskSpec": script("true")}]}));
         let mut sim = Sim::new(run).does("t", &[AgentBehavior::Hangs]);
         sim.settle();
         let (attempt, step_results) = (sim.attempt("t"), writes(&[("r", &result)]));
@@ -691,8 +699,7 @@ fn definitions_and_earlier_results_count_even_before_a_task_uses_them() {
     with_step_action.step_actions.insert("later".to_owned(), step_action);
     let kept = KeptTask { reason: text(3_750), ..KeptTask::default() };
     rerun.rerun = Some(Rerun { keep: [("t".to_owned(), kept)].into(), ..Rerun::whole(RUN) });
-    for mut run in [with_step_action, rerun] {
-        run.context.get_or_insert_default().has_warm_caches = true;
+    for run in [with_step_action, rerun] {
         fails_alone(Sim::new(with_8_mib_left(run)), SIZE);
     }
 }
@@ -733,8 +740,7 @@ fn a_long_error_counts_for_each_task_that_it_ends() {
 
 #[test]
 fn the_messages_of_steps_count_towards_the_size_of_the_run() {
-    let mut run = pipeline(json!({"tasks": [{"name": "t", "taskSpec": script("true")}]}));
-    run.context.get_or_insert_default().has_warm_caches = true;
+    let run = pipeline(json!({"tasks": [{"name": "t", "taskSpec": script("true")}]}));
     let mut sim = Sim::new(run).does("t", &[AgentBehavior::Hangs]);
     sim.settle();
     let attempt = sim.attempt("t");
@@ -778,7 +784,6 @@ fn runs_whose_cache_keys_exceed_their_budgets_share_the_work_limit_of_a_command(
 fn a_cache_lookup_that_a_busy_command_has_delayed_happens_at_the_next_tick() {
     let mut run = task_run(json!({"taskSpec": script("true")}));
     run.run.metadata_mut().annotations.insert("tenon.dev/cache".into(), "true".into());
-    run.context.get_or_insert_default().has_warm_caches = true;
     let mut engine = Engine::new();
     engine.apply_without_advancing(Command::Submit { time: Time(1), submission: Box::new(run) });
     assert!(engine.pending_work_of(RUN).is_empty());

@@ -7,7 +7,8 @@ use tenon_engine::cancellation::CancelCause;
 use tenon_engine::command::CancelMode;
 use tenon_engine::event::{Kind, Status};
 use tenon_engine::report::{Ending, Outcome, StepEnd};
-use tenon_engine::{Command, Report, Submission, Work};
+use tenon_engine::run_context::GENERATION;
+use tenon_engine::{Command, Report, Work};
 
 /// Starts a run in which the task `slow` hangs and the task `next` waits for it. `report` is a
 /// `finally` task.
@@ -280,11 +281,6 @@ fn a_cancelled_task_ends_the_run_after_its_finally_tasks() {
     );
 }
 
-fn with_generation(generation: u32, mut run: Submission) -> Submission {
-    run.context.get_or_insert_default().generation = Some(generation);
-    run
-}
-
 fn final_cancellation(sim: &mut Sim) -> Value {
     sim.finish();
     json!(sim.events.last().expect("the end of the run").cancellation)
@@ -294,7 +290,7 @@ fn final_cancellation(sim: &mut Sim) -> Value {
 fn the_end_of_a_run_names_its_first_cancellation_unless_older_coordinators_must_agree() {
     let by_ann = json!({"cause": "request", "by": "ann", "message": "by a test"});
     for status in ["", "PipelineRunPending"] {
-        for (generation, expected) in [(16, &Value::Null), (17, &by_ann)] {
+        for (generation, expected) in [(16, &Value::Null), (GENERATION, &by_ann)] {
             let spec = json!({"tasks": [task("slow", &[], json!({}))]});
             let mut run = pipeline_run(json!({"status": status, "pipelineSpec": spec}));
             run.can_be_released = true;
@@ -315,10 +311,10 @@ fn the_end_of_a_run_names_its_first_cancellation_unless_older_coordinators_must_
 fn a_run_names_a_cancelled_task_or_its_own_specification_as_the_cause() {
     let spec = json!({"tasks": [task("slow", &[], json!({}))]});
     let submitted = pipeline_run(json!({"status": "Cancelled", "pipelineSpec": spec}));
-    let mut sim = Sim::new(with_generation(17, submitted));
+    let mut sim = Sim::new(submitted);
     assert_eq!(final_cancellation(&mut sim), json!({"cause": "submission"}));
 
-    let mut sim = Sim::new(with_generation(17, pipeline(spec)));
+    let mut sim = Sim::new(pipeline(spec));
     let (time, run, task_run) = (sim.now, sim.run, "pr-slow".to_owned());
     sim.apply(Command::CancelTask {
         time,
@@ -338,7 +334,7 @@ fn only_a_step_that_has_exited_by_itself_has_an_exit_code_in_its_event() {
         .map(|name| json!({"name": name, "image": "busybox", "script": "echo"}));
     let sidecars = json!([{"name": "db", "image": "busybox"}]);
     let run = task_run(json!({"taskSpec": {"steps": steps, "sidecars": sidecars}}));
-    let mut sim = Sim::new(with_generation(17, run));
+    let mut sim = Sim::new(run);
     let (attempt, time) = (sim.start_next(), sim.now);
     sim.report(&attempt, Report::SidecarStarted { time, sidecar: "db".to_owned() });
     for (step, ending, started_at) in [

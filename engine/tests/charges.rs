@@ -53,7 +53,6 @@ fn submission_with(tasks: Vec<Value>) -> Value {
             "finally": [task("last", &[], json!({}))],
         },
     }));
-    run.context.get_or_insert_default().has_warm_caches = true;
     run.context.get_or_insert_default().defined_claims = ["c".to_owned()].into();
     run.service_accounts.insert("a".to_owned(), tenon_tekton::k8s::ServiceAccount::default());
     let error = Some("not found".to_owned());

@@ -22,9 +22,7 @@ fn reads_after(name: &str, after: &[&str]) -> Value {
 }
 
 fn shared(tasks: Vec<Value>) -> Submission {
-    let mut submission = sharing(tasks, Vec::new());
-    submission.context.get_or_insert_default().generation = Some(17);
-    submission
+    sharing(tasks, Vec::new())
 }
 
 fn separate(tasks: Vec<Value>) -> Submission {

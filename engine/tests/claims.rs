@@ -545,16 +545,14 @@ fn a_second_rerun_gets_no_files_of_failed_tasks() {
     assert_eq!(second(|claim| claim.home = "one".into(), "c c=5 b b!6 f f=7"), "");
 }
 
-/// Creates a run of generation 17 in which the three rows of `m` follow `a`.
+/// Creates a run in which the three rows of `m` follow `a`.
 fn matrix_pipeline(is_read_only: bool) -> Submission {
     let rows = json!({"params": [{"name": "row", "value": ["x", "y", "z"]}]});
     let mut matrix = writer("m", &["w"], json!({"runAfter": ["a"], "matrix": rows}));
     matrix["taskSpec"]["params"] = json!([{"name": "row", "type": "string"}]);
     matrix["taskSpec"]["workspaces"][0]["readOnly"] = json!(is_read_only);
     let last = writer("last", &["w"], json!({"runAfter": ["m"]}));
-    let mut submission = sharing(vec![writer("a", &["w"], json!({})), matrix, last], Vec::new());
-    submission.context.get_or_insert_default().generation = Some(17);
-    submission
+    sharing(vec![writer("a", &["w"], json!({})), matrix, last], Vec::new())
 }
 
 /// Returns the description of a rerun, followed by the kept rows of `m`.

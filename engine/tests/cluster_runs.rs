@@ -7,6 +7,7 @@ use tenon_tekton::Object;
 use tenon_tekton::flags::{ApiFields, FeatureFlags};
 use tenon_tekton::validate::validate;
 
+use super::delegation::{created, delegated, verdict};
 use super::documents::submissions;
 use super::rerun::{AGAIN, first_run, pipeline_of_six, tasks_of};
 use super::sim::*;
@@ -15,7 +16,7 @@ use tenon_engine::command::{CancelMode, RunObject, Submission};
 use tenon_engine::event::{Kind, Status};
 use tenon_engine::report::Outcome;
 use tenon_engine::rerun::{Rerun, RerunError};
-use tenon_engine::{Command, Event, Work};
+use tenon_engine::{Event, Work};
 
 /// Converts a submission to a single object, and returns a submission that only contains this
 /// object.
@@ -114,15 +115,11 @@ fn the_single_object_is_valid_and_behaves_like_the_original_run() {
     assert!(same > 250, "{same} runs; {impossible:?}");
 }
 
-fn delegated(mut submission: Submission) -> Submission {
-    submission.delegated = true;
-    submission
-}
-
 #[test]
 fn a_rerun_can_be_converted_to_a_single_object() {
     let submission = delegated(pipeline_of_six());
-    let first = first_run(&submission);
+    // The engine takes the place of Tekton, both for the first run and for the reruns.
+    let first = first_run(&pipeline_of_six());
     let rerun = Rerun::from_failed(&submission, &first.engine.objects(RUN)).expect("a rerun");
     assert_eq!((rerun.keep.len(), &rerun.claims), (3, &None));
     let again = submission.again(AGAIN, rerun);
@@ -132,7 +129,7 @@ fn a_rerun_can_be_converted_to_a_single_object() {
     // Defaults such as the type of a param are missing, because no API server has added them.
     faults.retain(|fault| !fault.paths.iter().all(|path| path.ends_with(".type")));
     assert_eq!(faults, []);
-    let [mut all, mut rest] = [again, rest].map(|submission| {
+    let [mut all, mut rest] = [Submission { delegated: false, ..again }, rest].map(|submission| {
         Sim::new(submission)
             .does("broken", &[AgentBehavior::Succeeds(writes(&[("r", "of-broken")]))])
     });
@@ -169,43 +166,65 @@ fn a_rerun_on_a_cluster_repeats_tasks_that_used_volumes() {
             },
         })))
     };
-    let rerun = |submission: &Submission| {
-        let mut sim = Sim::new(submission.clone()).does("broken", &[fails()]);
-        sim.finish();
+    let rerun = |submission: &Submission, succeeded: &[&str]| {
+        let mut sim = Sim::new(submission.clone());
+        for task in succeeded {
+            sim.tekton_runs(task, "Succeeded");
+        }
+        sim.tekton_runs("broken", "Failed");
+        sim.tekton_ends_run(verdict("Failed"));
         Rerun::from_failed(submission, &sim.engine.objects(RUN))
     };
-    let of_finally = rerun(&submission("finally")).expect("a rerun");
+    let of_finally = rerun(&submission("finally"), &["build", "alone"]).expect("a rerun");
     assert_eq!(of_finally.keep.keys().collect::<Vec<_>>(), ["alone"]);
     let run =
         json!({"tasks": [task("a", &[], json!({}))], "finally": [task("broken", &[], json!({}))]});
-    assert_eq!(rerun(&delegated(pipeline(run))), Err(RerunError::Cluster));
+    assert_eq!(rerun(&delegated(pipeline(run)), &["a"]), Err(RerunError::Cluster));
+}
+
+fn cancellations(sim: &Sim) -> Vec<Work> {
+    let work = sim.engine.pending_work().into_iter();
+    work.filter(|work| matches!(work, Work::CancelOnCluster { .. })).collect()
 }
 
 #[test]
 fn cancelling_a_cluster_run_creates_work_for_its_agent() {
     let run = json!({"tasks": [task("a", &[], json!({}))], "finally": [task("f", &[], json!({}))]});
-    let mut sim = Sim::new(delegated(pipeline(run))).does("a", &[AgentBehavior::Hangs]);
-    sim = sim.does("f", &[AgentBehavior::Hangs]);
+    let mut sim = created(run);
+    assert_eq!(cancellations(&sim), []);
+    sim.cancel(CancelMode::CancelledRunFinally);
+    let request = |mode| Work::CancelOnCluster { run: RUN, agent: "bridge".to_owned(), mode };
+    assert_eq!(cancellations(&sim), [request(CancelMode::CancelledRunFinally)]);
+    sim.tekton_runs("a", "TaskRunCancelled");
+    assert_eq!(cancellations(&sim), [request(CancelMode::CancelledRunFinally)]);
+    sim.cancel(CancelMode::Cancelled);
+    assert_eq!(cancellations(&sim), [request(CancelMode::Cancelled)]);
+    sim.tekton_ends_run(verdict("Cancelled"));
+    assert_eq!(sim.engine.outcome(RUN).expect("an end").status, Status::Cancelled);
+    assert_eq!(cancellations(&sim), []);
+}
+
+#[test]
+fn the_engine_predicts_and_cancels_the_tasks_of_a_cluster_run_before_generation_16() {
+    let run = json!({"tasks": [task("a", &[], json!({}))], "finally": [task("f", &[], json!({}))]});
+    let mut sim = Sim::new(with_generation(15, delegated(pipeline(run))))
+        .does("a", &[AgentBehavior::Hangs])
+        .does("f", &[AgentBehavior::Hangs]);
     sim.settle();
-    let wishes = |sim: &Sim| {
-        let work = sim.engine.pending_work().into_iter();
-        let wishes = work.filter(|work| matches!(work, Work::CancelOnCluster { .. }));
-        wishes.collect::<Vec<_>>()
-    };
-    assert_eq!(wishes(&sim), []);
+    assert_eq!(cancellations(&sim), []);
     let attempt = sim.attempt("a");
     let found = sim.engine.delegated_task(&attempt).expect("a delegated task");
     assert_eq!(found, DelegatedTask::Predicted { pipeline_task: "a".to_owned(), row: None });
     sim.cancel(CancelMode::CancelledRunFinally);
-    let wish = |mode| Work::CancelOnCluster { run: RUN, agent: "local".to_owned(), mode };
-    assert_eq!(wishes(&sim), [wish(CancelMode::CancelledRunFinally)]);
+    let request = |mode| Work::CancelOnCluster { run: RUN, agent: "local".to_owned(), mode };
+    assert_eq!(cancellations(&sim), [request(CancelMode::CancelledRunFinally)]);
     sim.end(&attempt, Outcome::Stopped);
     sim.settle();
-    assert_eq!(wishes(&sim), [wish(CancelMode::CancelledRunFinally)]);
+    assert_eq!(cancellations(&sim), [request(CancelMode::CancelledRunFinally)]);
     sim.cancel(CancelMode::Cancelled);
-    assert_eq!(wishes(&sim), [wish(CancelMode::Cancelled)]);
+    assert_eq!(cancellations(&sim), [request(CancelMode::Cancelled)]);
     sim.finish();
-    assert_eq!(wishes(&sim), []);
+    assert_eq!(cancellations(&sim), []);
 }
 
 #[test]
@@ -222,19 +241,15 @@ fn the_kubernetes_cluster_handles_volumes_permissions_and_nodes() {
     let template = &object["spec"]["taskRunTemplate"]["podTemplate"];
     assert_eq!(template["nodeSelector"], json!({"zone": "b"}));
     let mut sim = Sim::new(submission);
-    let Some(Work::Place { attempt, requirements, .. }) = sim.engine.pending_work().pop() else {
+    let Some(Work::Place { requirements, .. }) = sim.engine.pending_work().pop() else {
         panic!("nothing to place");
     };
     assert!(requirements.delegated && requirements.claims.is_empty());
     assert!(requirements.demands.is_empty());
-    assert_eq!(requirements.node_selector, map(&[("tenon.dev/cluster", "prod")]));
-    sim.apply(Command::Place {
-        time: sim.now,
-        attempt,
-        agent: "one".to_owned(),
-        labels: [].into(),
-        claim_wait_ms: None,
-    });
-    sim.finish();
+    let selector = map(&[("tenon.dev/cluster", "prod"), ("tenon.dev/cluster-verdicts", "true")]);
+    assert_eq!(requirements.node_selector, selector);
+    sim.tekton_runs("a", "Succeeded");
+    sim.tekton_ends_run(verdict("Succeeded"));
+    assert_eq!(sim.engine.outcome(RUN).expect("an end").status, Status::Succeeded);
     assert_eq!(sim.engine.claims(RUN).count(), 0);
 }

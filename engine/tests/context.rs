@@ -5,13 +5,13 @@ use tenon_engine::artifacts::SavedArtifact;
 use tenon_engine::event::Kind;
 use tenon_engine::origin::{MAIN_BRANCH_LABEL, Starter, StarterKind};
 use tenon_engine::report::{Outcome, Report};
-use tenon_engine::run_context::{CommitContext, RunContext};
+use tenon_engine::run_context::{CommitContext, GENERATION};
 use tenon_engine::trace_state::continue_trace_with_state;
 use tenon_engine::usage::ResourceUsage;
 use tenon_engine::{AttemptId, Command, Rerun, RunId, Submission, Time, VerifiedOrigin, Work};
 
 use super::origins;
-use super::sim::{RUN, Sim, fails, pipeline, pipeline_run, task, task_run};
+use super::sim::{RUN, Sim, fails, pipeline, pipeline_run, task, task_run, with_generation};
 
 const TRACEPARENT: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
 
@@ -112,7 +112,7 @@ fn all_events_of_the_run_itself_name_its_origin_and_its_wait() {
         ..VerifiedOrigin::default()
     }));
     let commit = CommitContext { time: Some(Time(0)), author: "Bo".into(), ..Default::default() };
-    submission.context = Some(Box::new(RunContext { commit: Some(commit), ..Default::default() }));
+    submission.context.get_or_insert_default().commit = Some(commit);
     let mut sim = Sim::with_export(submission);
     sim.pass_seconds(13);
     sim.apply(Command::Release { time: sim.now, run: RUN });
@@ -185,8 +185,8 @@ fn secrets_are_masked_in_the_names_of_labels_and_params() {
 
 /// Submits a run with one warning for each message. Returns the warnings in its `run-start` event.
 fn kept_warnings(generation: u32, messages: &[String]) -> Vec<String> {
-    let mut submission = pipeline(json!({"tasks": [task("t", &[], json!({}))]}));
-    submission.context.get_or_insert_default().generation = Some(generation);
+    let run = pipeline(json!({"tasks": [task("t", &[], json!({}))]}));
+    let mut submission = with_generation(generation, run);
     for message in messages {
         submission.add_warning("ignored/field", message.clone());
     }
@@ -201,16 +201,19 @@ fn kept_warnings(generation: u32, messages: &[String]) -> Vec<String> {
 fn the_start_of_a_run_keeps_each_warning_once_and_masks_it() {
     let messages = ["a secret".to_owned(), "a secret".to_owned(), "secret".repeat(1000)];
     let too_long = "a warning with the code ignored/field is too long to be stored";
-    assert_eq!(kept_warnings(17, &messages), ["a ***", too_long]);
+    assert_eq!(kept_warnings(GENERATION, &messages), ["a ***", too_long]);
     assert_eq!(kept_warnings(16, &messages), [""; 0]);
 }
 
 #[test]
 fn the_start_of_a_run_says_that_it_omits_warnings() {
     let messages: Vec<String> = (0..100).map(|number| number.to_string()).collect();
-    assert_eq!(kept_warnings(17, &messages)[31..], ["31", "this run has more than 32 warnings"]);
+    assert_eq!(
+        kept_warnings(GENERATION, &messages)[31..],
+        ["31", "this run has more than 32 warnings"]
+    );
     let with_duplicate = [&messages[..32], &messages[..1]].concat();
-    assert_eq!(kept_warnings(17, &with_duplicate), messages[..32]);
+    assert_eq!(kept_warnings(GENERATION, &with_duplicate), messages[..32]);
 }
 
 #[test]
@@ -307,7 +310,6 @@ fn no_object_inherits_a_forged_main_branch_label() {
     ] {
         let definition = serde_json::from_value(definition.clone()).unwrap();
         submission.pipelines.insert("build".to_owned(), definition);
-        submission.context.as_mut().unwrap().has_warm_caches = true;
         let sim = finish(origins::with(origins::manual(), submission));
         let objects = sim.engine.objects(RUN);
         let labels = objects.iter().filter_map(|it| it.metadata()?.labels.get(MAIN_BRANCH_LABEL));

@@ -112,8 +112,7 @@ fn results_of_a_custom_task_are_available_to_other_tasks() {
 
 #[test]
 fn the_results_of_a_custom_task_count_towards_the_size_of_the_run() {
-    let mut run = pipeline(json!({"tasks": [custom("a", json!({}))]}));
-    run.context.get_or_insert_default().has_warm_caches = true;
+    let run = pipeline(json!({"tasks": [custom("a", json!({}))]}));
     let mut sim = Sim::new(run);
     let attempt = give(&mut sim);
     let results = writes(&[("large", &"x".repeat(30 << 20))]);
@@ -129,8 +128,7 @@ fn the_events_of_custom_tasks_count_towards_the_size_of_the_run() {
     let values: Vec<String> = (0..60).map(|number| number.to_string()).collect();
     let matrix = json!({"params": [{"name": "n", "value": values}]});
     let task = custom("c", json!({"taskRef": reference, "matrix": matrix}));
-    let mut run = pipeline(json!({"tasks": [task]}));
-    run.context.get_or_insert_default().has_warm_caches = true;
+    let run = pipeline(json!({"tasks": [task]}));
     let sim = Sim::new(run);
     assert_eq!(sim.engine.outcome(RUN).unwrap().reason, "LimitExceeded");
 }

@@ -11,16 +11,18 @@ use tenon_engine::{AttemptId, Command, Report, Time, Work};
 use super::rerun::AGAIN;
 use super::sim::*;
 
-fn delegated(mut submission: Submission) -> Submission {
+pub(super) fn delegated(mut submission: Submission) -> Submission {
     submission.delegated = true;
-    submission.context.get_or_insert_default().generation = Some(16);
-    submission.context.get_or_insert_default().has_warm_caches = true;
     submission
 }
 
+fn submitted(spec: Value) -> Sim {
+    Sim::with_export(delegated(pipeline(spec)))
+}
+
 /// Submits a Pipeline, and lets an agent create it on Kubernetes.
-fn created(spec: Value) -> Sim {
-    let mut sim = Sim::with_export(delegated(pipeline(spec)));
+pub(super) fn created(spec: Value) -> Sim {
+    let mut sim = submitted(spec);
     sim.observe(Observation::Created);
     sim
 }
@@ -32,7 +34,7 @@ fn build_and_deploy() -> Value {
     ]})
 }
 
-fn verdict(reason: &str) -> Verdict {
+pub(super) fn verdict(reason: &str) -> Verdict {
     let succeeded = matches!(reason, "Succeeded" | "Completed");
     Verdict { succeeded, reason: reason.to_owned(), ..Verdict::default() }
 }
@@ -96,7 +98,7 @@ impl Sim {
         self.end(&attempt, Outcome::Ran);
     }
 
-    fn tekton_runs(&mut self, task: &str, reason: &str) {
+    pub(super) fn tekton_runs(&mut self, task: &str, reason: &str) {
         self.observe(Observation::TaskRun(observed(task)));
         self.tekton_ends_attempt(task, verdict(reason));
     }
@@ -105,7 +107,7 @@ impl Sim {
         self.observe(Observation::Skip { task: task.to_owned(), reason: reason.to_owned() });
     }
 
-    fn tekton_ends_run(&mut self, verdict: Verdict) {
+    pub(super) fn tekton_ends_run(&mut self, verdict: Verdict) {
         self.observe(Observation::Verdict(verdict));
         self.end_observer(Outcome::Ran);
     }
@@ -327,16 +329,10 @@ fn a_rerun_adds_the_results_of_its_kept_tasks() {
     assert_eq!(json!(sim.events.last().unwrap().results), json!({"kept": "1"}));
 }
 
-fn of_generation_17(spec: Value) -> Sim {
-    let mut submission = delegated(pipeline(spec));
-    submission.context.get_or_insert_default().generation = Some(17);
-    Sim::with_export(submission)
-}
-
 #[test]
 fn a_skewed_clock_gets_a_warning_and_does_not_change_the_duration_of_the_run() {
     for skew_ms in [-120_000, 120_000] {
-        let mut sim = of_generation_17(build_and_deploy());
+        let mut sim = submitted(build_and_deploy());
         let begin = sim.now;
         let fact = |now: Time, fact: Observation| Report::Observed {
             time: now.plus_millis(skew_ms),
@@ -361,7 +357,7 @@ fn a_skewed_clock_gets_a_warning_and_does_not_change_the_duration_of_the_run() {
 
 #[test]
 fn a_task_has_the_times_of_tekton_whichever_agents_read_it() {
-    let mut sim = of_generation_17(build_and_deploy());
+    let mut sim = submitted(build_and_deploy());
     let begin = sim.now;
     let at = |seconds: i64| begin.plus_millis(seconds * 1000);
     let fact = |time: Time, fact: Observation| Report::Observed { time, observation: fact.into() };
@@ -409,7 +405,7 @@ fn a_task_has_the_times_of_tekton_whichever_agents_read_it() {
 
 #[test]
 fn a_task_fails_if_four_agents_in_a_row_cannot_read_it() {
-    let mut sim = of_generation_17(build_and_deploy());
+    let mut sim = submitted(build_and_deploy());
     sim.observe(Observation::TaskRun(observed("build")));
     for _ in 0..4 {
         let attempt = sim.following(&DelegatedTask::TaskRun("pr-1a2b-build".to_owned()));
@@ -421,7 +417,7 @@ fn a_task_fails_if_four_agents_in_a_row_cannot_read_it() {
 
 #[test]
 fn a_warning_before_the_first_task_run_is_stored_with_the_first_task() {
-    let mut sim = of_generation_17(build_and_deploy());
+    let mut sim = submitted(build_and_deploy());
     let observer = sim.following(&DelegatedTask::Run);
     sim.report(&observer, Report::Warning { time: sim.now, message: "warning: quota".to_owned() });
     let event = sim.events.last().unwrap();
@@ -431,7 +427,7 @@ fn a_warning_before_the_first_task_run_is_stored_with_the_first_task() {
 #[test]
 fn a_run_that_cannot_be_converted_fails_with_the_reason_and_needs_no_agent() {
     let steps = json!([{"name": "s", "ref": {"name": "absent"}}]);
-    let sim = of_generation_17(json!({"tasks": [{"name": "a", "taskSpec": {"steps": steps}}]}));
+    let sim = submitted(json!({"tasks": [{"name": "a", "taskSpec": {"steps": steps}}]}));
     let outcome = sim.engine.outcome(RUN).unwrap();
     assert_eq!((outcome.reason.as_str(), outcome.rejected), ("TaskRunResolutionFailed", true));
     assert!(outcome.message.contains("\"absent\" not found"), "{}", outcome.message);

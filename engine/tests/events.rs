@@ -4,15 +4,19 @@
 use serde_json::json;
 
 use super::sim::*;
-use tenon_engine::event::{Event, Kind};
+use tenon_engine::event::{Event, Kind, Status};
 use tenon_engine::report::{Ending, Outcome, Report, StepEnd};
 use tenon_engine::usage::ResourceUsage;
 use tenon_engine::{AttemptId, Work};
+
+/// The endings of steps that have exited by themselves.
+const EXITS: [Ending; 4] = [Ending::Completed, Ending::Continued, Ending::Error, Ending::OomKilled];
 
 /// Checks the order of the events of one run:
 ///
 /// - `seq` increases, and `runSeq` has no gaps. Output uses one number for each line.
 /// - The start of a step comes before its output, and the output before its end.
+/// - A step has a duration if it has started, and an exit code if it has exited by itself.
 /// - All steps end before their task.
 /// - There is exactly one `run-end` event, which is the last one.
 pub(super) fn check_order(events: &[Event]) {
@@ -47,7 +51,13 @@ pub(super) fn check_order(events: &[Event]) {
             }
             Kind::StepLog | Kind::SidecarLog => assert_eq!(steps.get(&container), Some(&1)),
             Kind::StepEnd | Kind::SidecarEnd => {
-                assert!(event.exit_code.is_some() && event.duration_ms.is_some());
+                if !sidecar {
+                    let reason = event.reason.as_deref().unwrap_or_default();
+                    let has_exited = EXITS.iter().any(|ending| ending.as_str() == reason);
+                    assert_eq!(event.exit_code.is_some(), has_exited, "exit code: {event:?}");
+                }
+                let has_started = steps.contains_key(&container);
+                assert_eq!(event.duration_ms.is_some(), has_started, "duration: {event:?}");
                 assert_ne!(steps.insert(container, 2), Some(2), "one end: {event:?}");
             }
             Kind::RunEnd => ended = true,
@@ -156,7 +166,7 @@ fn reports_about_a_lost_placement_are_ignored() {
     sim.end(&first, Outcome::Ran);
     assert_eq!(sim.events.len(), before);
     let outcome = sim.finish();
-    assert_eq!(outcome.status, tenon_engine::event::Status::Succeeded);
+    assert_eq!(outcome.status, Status::Succeeded);
     check_order(&sim.events);
     let told: Vec<String> = sim.events.iter().map(short).collect();
     assert_eq!(
@@ -236,7 +246,7 @@ fn a_run_with_a_thousand_tasks_is_fast() {
         })
         .collect();
     let mut sim = Sim::new(pipeline(json!({"tasks": tasks})));
-    assert_eq!(sim.finish().status, tenon_engine::event::Status::Succeeded);
+    assert_eq!(sim.finish().status, Status::Succeeded);
     check_order(&sim.events);
 }
 

@@ -11,15 +11,8 @@ use tenon_engine::event::{Kind, Status};
 
 const KEY: &str = "tenon.dev/fail-fast";
 
-/// Creates a run of generation 17.
-pub(super) fn current(spec: Value) -> Submission {
-    let mut submission = pipeline(spec);
-    submission.context.get_or_insert_default().generation = Some(17);
-    submission
-}
-
 fn failing_fast(spec: Value) -> Submission {
-    let mut submission = current(spec);
+    let mut submission = pipeline(spec);
     submission.run.metadata_mut().annotations.insert(KEY.into(), "true".into());
     submission
 }
@@ -104,7 +97,7 @@ fn a_matrix_only_cancels_its_own_rows_and_counts_as_failed() {
         "tasks": [matrix("test", "true"), plain("other")],
         "finally": [task("report", &[], reason)],
     });
-    let mut sim = Sim::with_export(current(spec))
+    let mut sim = Sim::with_export(pipeline(spec))
         .does("test-0", &[Hangs])
         .does("test-1", &[fails()])
         .does("test-2", &[Hangs]);
@@ -123,7 +116,7 @@ fn a_matrix_only_cancels_its_own_rows_and_counts_as_failed() {
 
 #[test]
 fn the_value_of_a_run_does_not_replace_that_of_a_matrix() {
-    let mut submission = current(json!({"tasks": [matrix("test", "true")]}));
+    let mut submission = pipeline(json!({"tasks": [matrix("test", "true")]}));
     submission.run.metadata_mut().annotations.insert(KEY.into(), "false".into());
     let mut sim = Sim::new(submission).does("test-0", &[fails()]).does("test-1", &[Hangs]);
     sim.settle();
@@ -224,7 +217,6 @@ fn a_failure_in_a_child_pipeline_stops_the_child_and_then_its_parent() {
 #[test]
 fn a_pipeline_can_set_the_annotation_for_its_runs() {
     let mut submission = pipeline_run(json!({"pipelineRef": {"name": "ci"}}));
-    submission.context.get_or_insert_default().generation = Some(17);
     let object = json!({
         "metadata": {"name": "ci", "annotations": {KEY: "true"}},
         "spec": {"tasks": [plain("lint"), plain("slow")]},
@@ -237,9 +229,9 @@ fn a_pipeline_can_set_the_annotation_for_its_runs() {
 
 #[test]
 fn an_invalid_value_rejects_the_run() {
-    let mut of_run = current(json!({"tasks": [plain("t")]}));
+    let mut of_run = pipeline(json!({"tasks": [plain("t")]}));
     of_run.run.metadata_mut().annotations.insert(KEY.into(), "yes".into());
-    let of_task = current(json!({"tasks": [matrix("t", "yes")]}));
+    let of_task = pipeline(json!({"tasks": [matrix("t", "yes")]}));
     for (submission, owner) in [(of_run, ""), (of_task, " of task \"t\"")] {
         let mut sim = Sim::new(submission);
         let outcome = sim.finish();
@@ -252,8 +244,8 @@ fn an_invalid_value_rejects_the_run() {
 
 #[test]
 fn runs_of_older_generations_ignore_the_annotation() {
-    let mut submission = failing_fast(json!({"tasks": [matrix("test", "yes"), plain("lint")]}));
-    submission.context.get_or_insert_default().generation = Some(16);
+    let run = failing_fast(json!({"tasks": [matrix("test", "yes"), plain("lint")]}));
+    let submission = with_generation(16, run);
     let mut sim = Sim::new(submission).does("lint", &[fails()]).does("test-0", &[Hangs]);
     sim.settle();
     assert_eq!(ends(&sim), "lint Failed, test-1 Succeeded, test-2 Succeeded");

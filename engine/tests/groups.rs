@@ -3,11 +3,12 @@
 use serde_json::json;
 
 use super::origins;
-use super::sim::{pipeline_run, task, task_run};
+use super::sim::{pipeline, pipeline_run, task, task_run, with_generation};
 use tenon_engine::command::{CancelMode, RunObject};
 use tenon_engine::event::{Event, Kind, Status};
 use tenon_engine::explain::RunState;
 use tenon_engine::report::{Outcome, Report};
+use tenon_engine::run_context::GENERATION;
 use tenon_engine::{Command, Engine, RunId, Submission, Time, VerifiedOrigin, Work};
 
 /// An engine with a clock and all of its events.
@@ -156,19 +157,19 @@ fn a_group_respects_its_limit_and_priorities() {
 
 #[test]
 fn a_fork_can_only_lower_its_priority() {
-    let priority = |origin, requested, is_of_older_release: bool| {
-        let mut run = pipeline_run(json!({"pipelineSpec": {"tasks": [task("t", &[], json!({}))]}}));
-        run.context.get_or_insert_default().has_warm_caches = !is_of_older_release;
+    let priority = |origin, requested, generation| {
+        let run = pipeline(json!({"tasks": [task("t", &[], json!({}))]}));
+        let run = with_generation(generation, run);
         let mut story = GroupTest::new();
         story.submit_as(1, &[("priority", requested)], origins::with(origin, run));
         let works = story.engine.pending_work_of(id(1));
         let [Work::Place { requirements, .. }] = &works[..] else { panic!("{works:?}") };
         requirements.priority
     };
-    assert_eq!(priority(origins::fork(7), "100", false), 50);
-    assert_eq!(priority(origins::fork(7), "10", false), 10);
-    assert_eq!(priority(origins::pull_request(7), "100", false), 100);
-    assert_eq!(priority(origins::fork(7), "100", true), 100);
+    assert_eq!(priority(origins::fork(7), "100", GENERATION), 50);
+    assert_eq!(priority(origins::fork(7), "10", GENERATION), 10);
+    assert_eq!(priority(origins::pull_request(7), "100", GENERATION), 100);
+    assert_eq!(priority(origins::fork(7), "100", 14), 100);
 }
 
 #[test]
@@ -205,8 +206,7 @@ fn a_run_can_replace_the_others_of_its_group() {
 #[test]
 fn a_replaced_run_names_its_successor() {
     let mut story = GroupTest::new();
-    let mut first = pipeline_run(json!({"pipelineSpec": {"tasks": [task("t", &[], json!({}))]}}));
-    first.context.get_or_insert_default().generation = Some(17);
+    let first = pipeline_run(json!({"pipelineSpec": {"tasks": [task("t", &[], json!({}))]}}));
     story.submit_as(1, &[DEPLOY], first);
     story.submit(2, &[DEPLOY, ("concurrency-policy", "cancel-running")]);
     let end = story.events.iter().find(|event| event.kind == Kind::RunEnd).expect("an end");
@@ -358,7 +358,6 @@ fn run_of_main(status: &str, is_outdated: bool) -> Submission {
     let tasks = [task("t", &[], json!({}))];
     let mut run = pipeline_run(json!({"status": status, "pipelineSpec": {"tasks": tasks}}));
     run.can_be_released = true;
-    run.context.get_or_insert_default().has_warm_caches = true;
     let namespace = "default".to_owned();
     origins::with(VerifiedOrigin { namespace, is_outdated, ..origins::main_branch() }, run)
 }

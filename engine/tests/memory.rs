@@ -8,16 +8,10 @@ use tenon_engine::{RunId, Submission, VerifiedOrigin, Work};
 use super::origins;
 use super::sim::*;
 
-fn current(origin: VerifiedOrigin, mut run: Submission) -> Submission {
-    let context = run.context.get_or_insert_default();
-    (context.has_warm_caches, context.generation) = (true, Some(16));
-    origins::with(origin, run)
-}
-
 /// Returns a run whose Secrets count as 50 MiB, so that the seventh one must wait.
 fn heavy(origin: VerifiedOrigin) -> Submission {
     let run = pipeline(json!({"tasks": [task("t", &[], json!({}))]}));
-    current(origin, Submission { materials_size: Some(50 << 20), ..run })
+    origins::with(origin, Submission { materials_size: Some(50 << 20), ..run })
 }
 
 fn submit(sim: &mut Sim, number: u128, run: Submission) -> RunId {
@@ -81,6 +75,28 @@ fn a_run_that_waits_for_memory_can_be_cancelled_and_keeps_its_place_in_its_group
 }
 
 #[test]
+fn large_runs_wait_first_and_leave_room_for_small_runs_and_the_main_branch() {
+    let with_param = |origin, bytes: usize| {
+        let params = json!([{"name": "p", "value": "x".repeat(bytes)}]);
+        origins::with(
+            origin,
+            pipeline(json!({"tasks": [task("t", &[], json!({"params": params}))]})),
+        )
+    };
+    let mut sim = Sim::with_export(heavy(origins::manual()));
+    for number in 1..3 {
+        submit(&mut sim, number, heavy(origins::manual()));
+    }
+    let large = submit(&mut sim, 3, with_param(origins::manual(), 200_000));
+    assert_eq!(sim.condition().1, "CoordinatorMemoryLimit");
+    submit(&mut sim, 4, with_param(origins::manual(), 1));
+    submit(&mut sim, 5, with_param(origins::main_branch(), 200_000));
+    assert_eq!(started_runs(&sim)[3..], ["run4", "run5"]);
+    sim.run = large;
+    assert_eq!(sim.finish().status, Status::Succeeded);
+}
+
+#[test]
 fn forks_do_not_delay_other_pull_requests() {
     let of = |from_fork| VerifiedOrigin { pull_request: Some(1), from_fork, ..origins::manual() };
     let mut sim = Sim::with_export(heavy(of(true)));
@@ -97,7 +113,7 @@ fn runs_that_wait_for_their_group_leave_the_memory_to_others() {
     let deploy = || {
         let tasks: Value =
             (0..200).map(|number| task(&format!("t{number}"), &[], json!({}))).collect();
-        let mut run = current(origins::manual(), pipeline(json!({"tasks": tasks})));
+        let mut run = origins::with(origins::manual(), pipeline(json!({"tasks": tasks})));
         let annotations = &mut run.run.metadata_mut().annotations;
         annotations.insert("tenon.dev/concurrency-key".into(), "deploy".into());
         Submission { materials_size: Some(40 << 20), ..run }
@@ -120,7 +136,7 @@ fn a_run_reserves_memory_for_the_tasks_that_start_later() {
     let matrix = json!({"matrix": {"params": [{"name": "n", "value": values}]}});
     let wide = (0..20).map(|number| task(&format!("test{number}"), &["clone"], matrix.clone()));
     let tasks: Value = wide.chain([task("clone", &[], json!({}))]).collect();
-    let run = || current(origins::manual(), pipeline(json!({"tasks": tasks})));
+    let run = || origins::with(origins::manual(), pipeline(json!({"tasks": tasks})));
     let mut sim = Sim::new(run());
     for number in 1..9 {
         submit(&mut sim, number, run());
@@ -135,7 +151,7 @@ fn a_run_reserves_memory_for_the_tasks_that_start_later() {
 fn a_nested_run_does_not_wait_for_the_memory_of_its_parent() {
     let mut sim = crowded();
     let run = pipeline(json!({"tasks": [task("t", &[], json!({}))]}));
-    submit(&mut sim, 6, current(origins::manual().for_nested_run(RUN), run));
+    submit(&mut sim, 6, origins::with(origins::manual().for_nested_run(RUN), run));
     assert_eq!(started_runs(&sim).len(), 7);
 }
 
@@ -146,7 +162,7 @@ fn a_matrix_whose_pods_exceed_the_size_of_a_run_is_expanded_gradually() {
     let step = |number| json!({"name": format!("s{number}"), "image": "busybox", "script": "true"});
     wide["taskSpec"]["steps"] = (0..10).map(step).collect::<Value>();
     wide["taskSpec"]["stepTemplate"] = json!({"env": [{"name": "A", "value": "x".repeat(70_000)}]});
-    let mut sim = Sim::new(current(origins::manual(), pipeline(json!({"tasks": [wide]}))));
+    let mut sim = Sim::new(origins::with(origins::manual(), pipeline(json!({"tasks": [wide]}))));
 
     let is_waiting = |work: &Work| matches!(work, Work::Place { .. });
     assert!((2..20).contains(&sim.engine.pending_work().into_iter().filter(is_waiting).count()));

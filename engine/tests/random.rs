@@ -225,9 +225,6 @@ fn simulate(seed: u64) -> Vec<Event> {
     for number in 0..1 + random.below(2) {
         let mut submission = random_submission(&mut random);
         submission.run_id = run_id(number);
-        if world.delays {
-            submission.context.get_or_insert_default().has_warm_caches = true;
-        }
         if random.one_in(6) {
             submission.can_be_released = true;
             if let RunObject::PipelineRun(run) = &mut submission.run {
@@ -375,7 +372,12 @@ fn random_schedules_keep_the_invariants() {
             assert!(of_run.is_empty() || told(Kind::RunStart).count() == 1);
             for skip in told(Kind::TaskSkip).filter(|e| e.reason.as_deref() == Some("rerun/kept")) {
                 kept += 1;
-                assert!(told(Kind::TaskStart).all(|start| start.task != skip.task), "runs again");
+                // The event of a kept row names its TaskRun. The other rows of the matrix may start.
+                let is_kept = |start: &Event| {
+                    start.task == skip.task
+                        && (skip.task_run.is_none() || start.task_run == skip.task_run)
+                };
+                assert!(!told(Kind::TaskStart).any(is_kept), "runs again: {skip:?}");
             }
         }
         for event in &events {

@@ -3,7 +3,6 @@
 use serde_json::{Value, json};
 use tenon_tekton::v1::ParamValue;
 
-use super::fail_fast::current;
 use super::rerun::AGAIN;
 use super::sim::*;
 use tenon_engine::event::{Kind, Status};
@@ -22,7 +21,7 @@ fn three_rows(build: Value) -> Submission {
         ]}),
     );
     collect["taskSpec"]["params"][0]["type"] = json!("array");
-    current(json!({"tasks": [
+    pipeline(json!({"tasks": [
         task("build", &[], build),
         task("test", &["r"], json!({
             "runAfter": ["build"],
@@ -148,8 +147,7 @@ fn rows_that_a_failure_has_cancelled_run_again() {
 
 #[test]
 fn a_rerun_of_an_older_generation_repeats_all_rows() {
-    let mut submission = three_rows(json!({}));
-    submission.context.get_or_insert_default().generation = Some(16);
+    let submission = with_generation(16, three_rows(json!({})));
     let first = execute(&submission, "old", &["test-1"]);
     let second = execute(&from_failed(&submission, &first, AGAIN, "a"), "new", &[]);
     assert_eq!(collected(&second, "a-collect"), json!([["0new", "1new", "2new"], "3"]));

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::json;
 
 use super::origins;
-use super::sim::{pipeline_run, task_run};
+use super::sim::{pipeline_run, task_run, with_generation};
 use tenon_engine::claims::{ClaimUse, Files};
 use tenon_engine::plan::{Agent, Packing, Scheduler, WaitingAttempt};
 use tenon_engine::report::{Ending, Outcome, Report, StepEnd, Transfer, WorkspaceUse};
@@ -17,6 +17,8 @@ use tenon_engine::{AttemptId, Command, Engine, RunId, SharedClaim, Submission, T
 use tenon_tekton::names::claim_name;
 
 const NOW: Time = Time(1_700_000_000_000);
+/// The size of each snapshot. It is large enough that tasks wait a while to avoid a transfer.
+const SNAPSHOT_BYTES: u64 = 100 << 20;
 
 /// Creates a run that writes to the claim `cache`.
 fn build(run: u128) -> Submission {
@@ -48,8 +50,7 @@ impl ClaimTest {
     }
 
     fn submit_with_generation_17(&mut self, run: u128) {
-        let mut submission = Box::new(build(run));
-        submission.context.get_or_insert_default().generation = Some(17);
+        let submission = Box::new(with_generation(17, build(run)));
         self.engine.apply(Command::Submit { time: NOW, submission });
     }
 
@@ -91,8 +92,11 @@ impl ClaimTest {
         let attempt = self.attempt(run);
         let step = "s".to_owned();
         let end = StepEnd { step: step.clone(), ending: Ending::Completed, ..StepEnd::default() };
-        let saved =
-            snapshot.map(|it| Transfer { snapshot: it.into(), bytes: 7, ..Transfer::default() });
+        let saved = snapshot.map(|it| Transfer {
+            snapshot: it.into(),
+            bytes: SNAPSHOT_BYTES,
+            ..Transfer::default()
+        });
         let used = WorkspaceUse { claim: "cache".into(), saved, ..WorkspaceUse::default() };
         for report in [
             Report::StepStarted { time: NOW, step },
@@ -167,14 +171,18 @@ fn a_shared_claim_moves_only_while_it_is_unused() {
     let moved = fleet.uses(3);
     assert_eq!((moved.files, moved.moves), (Files::Saved("s2".to_owned()), 2));
     assert_ne!(moved.owner, first.owner);
+    let known = fleet.claim();
+    assert_eq!((known.bytes, known.used, known.is_used()), (Some(SNAPSHOT_BYTES), Some(NOW), true));
+    // The previous agent keeps its directory until the new one is known to have the files.
+    assert!(fleet.engine.take_unused_directories().is_empty());
+    assert!(fleet.engine.needs_directory("x", first.owner));
+    fleet.ends(3, Some("s3"));
     let left = UnusedDirectory { agent: "x".to_owned(), owner: first.owner };
     assert_eq!(fleet.engine.take_unused_directories(), [left].into());
     assert!(
         fleet.engine.needs_directory("y", moved.owner)
             && !fleet.engine.needs_directory("x", first.owner)
     );
-    let known = fleet.claim();
-    assert_eq!((known.bytes, known.used, known.is_used()), (Some(7), Some(NOW), true));
 }
 
 #[test]
@@ -250,7 +258,6 @@ fn a_shared_claim_cannot_take_the_place_of_a_claim_template() {
         pipeline_run(json!({"workspaces": workspaces, "pipelineSpec": pipeline})),
     ] {
         submission.run_id = id(1);
-        submission.context.get_or_insert_default().has_warm_caches = true;
         submission.run.metadata_mut().uid = "known-to-others".to_owned();
         let name = claim_name(&Default::default(), "w", "known-to-others");
         let mut fleet = ClaimTest::default();
@@ -286,6 +293,10 @@ fn the_scheduler_places_all_users_of_a_claim_on_one_agent() {
     for (name, slots) in [("x", 2), ("y", 2), ("z", 2)] {
         fleet.board.set_agent(Agent { name: name.into(), slots, ..Agent::default() });
     }
+    // The size of the snapshot determines how long later tasks wait for `x`.
+    fleet.submit(9);
+    assert!(fleet.place(9, "x"));
+    fleet.ends(9, Some("s0"));
     let runs = [1, 2, 3, 4];
     runs.iter().for_each(|run| fleet.submit(*run));
     fleet.look(&runs);
@@ -396,7 +407,6 @@ fn a_claim_is_only_shared_if_all_pipelines_of_the_main_branch_share_it() {
         let pipeline = pipeline.to_owned();
         let origin = tenon_engine::VerifiedOrigin { pipeline, ..origins::main_branch() };
         let mut submission = origins::with(origin, build(run));
-        submission.context.get_or_insert_default().has_warm_caches = true;
         let annotations = &mut submission.run.metadata_mut().annotations;
         annotations.insert("tenon.dev/claim-scope".into(), scope.into());
         submission
@@ -404,7 +414,7 @@ fn a_claim_is_only_shared_if_all_pipelines_of_the_main_branch_share_it() {
     let mut test = ClaimTest::default();
     test.make();
     // An older coordinator has accepted this run, so it decides for the whole repository.
-    test.execute(origins::with(origins::main_branch(), build(1)), "main");
+    test.execute(origins::with(origins::main_branch(), with_generation(14, build(1))), "main");
     test.execute(main(2, "deploy", "repositories"), "main");
     for (run, pipeline, last_writer) in [(3, "seed", "main"), (5, "deploy", "manual")] {
         test.execute(main(run, pipeline, "namespace"), "main");

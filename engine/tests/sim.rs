@@ -57,6 +57,8 @@ pub(super) struct Sim {
     event_counts: BTreeMap<String, usize>,
     /// Whether all runs are exported and imported after every command.
     pub(super) moves: bool,
+    /// The latest export of the shared claims. The engine only exports them after a change.
+    exported_claims: Option<Vec<u8>>,
     name: String,
     does: BTreeMap<String, Vec<AgentBehavior>>,
     /// The value that successful tasks write to all of their results by default.
@@ -104,6 +106,14 @@ pub(super) fn submission(run: RunObject) -> Submission {
         delegated: false,
         origin: None,
     }
+}
+
+/// Gives a run the rules of an earlier generation, as in a log that an older release has written.
+pub(super) fn with_generation(generation: u32, mut run: Submission) -> Submission {
+    let context = run.context.get_or_insert_default();
+    context.generation = (generation >= 16).then_some(generation);
+    context.has_warm_caches = generation >= 15;
+    run
 }
 
 /// Creates a PipelineTask with one step and these string results. `more` contains additional
@@ -154,6 +164,7 @@ impl Sim {
             events: Vec::new(),
             event_counts: BTreeMap::new(),
             moves,
+            exported_claims: None,
             name,
             does: BTreeMap::new(),
             every_result: None,
@@ -197,6 +208,10 @@ impl Sim {
         if self.moves {
             let mut moved = Engine::starting_at(self.engine.next_seq());
             moved.remember(self.engine.cached_results().cloned());
+            self.exported_claims = self.engine.export_claims().or(self.exported_claims.take());
+            if let Some(bytes) = &self.exported_claims {
+                moved.import_claims(bytes).expect("the exported claims");
+            }
             for run in self.engine.runs() {
                 let bytes = self.engine.export(run).expect("a run");
                 assert_eq!(moved.import(&bytes), Ok(run));

@@ -231,7 +231,7 @@ fn a_task_can_bind_several_claims_unless_coschedule_is_workspaces() {
                 "steps": [{"name": "s", "image": "busybox", "script": "echo"}],
             },
         }));
-        submission.context.get_or_insert_default().generation = Some(17);
+        submission.context.get_or_insert_default().defined_claims = ["b".to_owned()].into();
         submission.flags.coschedule = coschedule;
         Sim::with_export(submission).finish()
     };

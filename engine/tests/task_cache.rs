@@ -11,6 +11,7 @@ use tenon_engine::command::CancelMode;
 use tenon_engine::event::{Event, Kind, Status};
 use tenon_engine::report::{Outcome, Report, StepEnd, Transfer, WorkspaceUse};
 use tenon_engine::rerun::Rerun;
+use tenon_engine::run_context::GENERATION;
 use tenon_engine::task_cache::CacheStatus;
 use tenon_engine::{AttemptId, Command, RunId, Submission, Time, Work};
 use tenon_tekton::flags::ResultsFrom;
@@ -151,7 +152,6 @@ fn an_identical_task_uses_the_cached_result_without_an_agent() {
 fn the_results_of_cache_hits_count_towards_the_size_of_the_run() {
     let with_large_results = |tasks| {
         let mut run = run_of(tasks);
-        run.context.get_or_insert_default().has_warm_caches = true;
         run.flags.results_from = ResultsFrom::SidecarLogs;
         run.flags.max_result_size = 1_000_000;
         run
@@ -247,9 +247,7 @@ fn runs_that_wait_for_one_result_expand_their_oversized_tasks_one_at_a_time() {
             "name": "large", "runAfter": ["a"], "params": [{"name": "p", "value": "x".repeat(100_000)}],
             "taskSpec": {"params": [{"name": "p"}], "steps": [step]},
         });
-        let mut run = run_of(vec![cached("a", json!({})), large]);
-        run.context.get_or_insert_default().has_warm_caches = true;
-        run
+        run_of(vec![cached("a", json!({})), large])
     };
     let mut sim = Sim::with_export(oversized());
     sim.next(number(8), "second", oversized());
@@ -488,16 +486,28 @@ fn a_run_can_disable_the_cache_and_old_results_expire() {
     sim.runs("pr-a", DIGEST, "three");
     sim.next(number(10), "pr", run(None));
     assert_eq!(sim.ended()[3], ("pr-a".to_owned(), Some(CacheStatus::Hit), "three".to_owned()));
-    let bytes = sim.engine.export_remembered().expect("something new");
-    assert_eq!(sim.engine.export_remembered(), None);
+    let changed = sim.engine.export_changed_results();
+    let [(_, Some(bytes))] = &changed[..] else { panic!("one result is expected: {changed:?}") };
+    assert_eq!(sim.engine.export_changed_results(), []);
     let mut other = tenon_engine::Engine::new();
-    other.import_remembered(&bytes).expect("what was exported");
+    other.remember([serde_json::from_slice(bytes).expect("a result")]);
     assert!(other.cached_results().eq(sim.engine.cached_results()));
 
     sim.now = Time(sim.now.0 + 31 * 24 * 3_600_000);
     sim.next(number(11), "pr", run(None));
     assert_eq!(sim.waiting().len(), 1);
     assert_eq!(sim.engine.remove_cached_results(|known| known.namespace == "default"), 1);
+}
+
+#[test]
+fn the_results_of_runs_before_generation_16_are_exported_as_one_list() {
+    let mut sim = Sim::new(with_generation(15, run_of(vec![cached("a", json!({}))])));
+    sim.runs("pr-a", DIGEST, "one");
+    let bytes = sim.engine.export_remembered().expect("something new");
+    assert_eq!(sim.engine.export_remembered(), None);
+    let mut other = tenon_engine::Engine::new();
+    other.import_remembered(&bytes).expect("what was exported");
+    assert!(other.cached_results().eq(sim.engine.cached_results()));
 }
 
 #[test]
@@ -551,14 +561,12 @@ fn an_ignored_param_cannot_disguise_a_task_as_another_one() {
 #[test]
 fn agents_compare_fingerprints_once_all_coordinators_know_them() {
     for (generation, compared, shown) in
-        [(16, "sha256:1", None), (17, "content:1", Some("sha256:1"))]
+        [(16, "sha256:1", None), (GENERATION, "content:1", Some("sha256:1"))]
     {
         let submit = || {
             let mut task = cached("a", json!({}));
             task["taskSpec"]["steps"][0]["image"] = json!("tool");
-            let mut submission = run_of(vec![task]);
-            submission.context.get_or_insert_default().generation = Some(generation);
-            submission
+            with_generation(generation, run_of(vec![task]))
         };
         let mut sim = Sim::with_export(submit());
         let attempt = sim.begins_on("pr-a", "a");

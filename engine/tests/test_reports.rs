@@ -16,9 +16,6 @@ fn create_run(of_run: Value, of_task: Value) -> Submission {
     test["taskSpec"]["metadata"] = json!({"annotations": of_task});
     let mut run = pipeline_run(json!({"pipelineSpec": {"tasks": [test]}}));
     run.run.metadata_mut().annotations = serde_json::from_value(of_run).unwrap();
-    let context = run.context.get_or_insert_default();
-    context.has_warm_caches = true;
-    context.generation = Some(16);
     run
 }
 
@@ -90,7 +87,6 @@ fn a_failed_step_remains_the_cause_of_the_failure() {
 
 #[test]
 fn runs_of_earlier_generations_ignore_missing_results() {
-    let mut run = own_reports();
-    run.context.get_or_insert_default().generation = None;
+    let run = with_generation(15, own_reports());
     assert_eq!(run_task(run, Ending::Completed, missing()).0, Status::Succeeded);
 }

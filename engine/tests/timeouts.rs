@@ -42,11 +42,8 @@ fn a_timeout_while_the_cluster_cannot_start_the_task_names_the_cause() {
     for (reason, status) in
         [("infra/no-store", Status::InfraFailed), ("infra/no-room", Status::Failed)]
     {
-        let mut run = pipeline_run(json!({
-            "pipelineSpec": {"tasks": [task("t", &[], json!({"timeout": "1s"}))]},
-        }));
-        run.context.get_or_insert_default().generation = Some(17);
-        let mut sim = Sim::new(run);
+        let tasks = [task("t", &[], json!({"timeout": "1s"}))];
+        let mut sim = Sim::new(pipeline(json!({"tasks": tasks})));
         let Some(tenon_engine::Work::Place { attempt, .. }) = sim.engine.pending_work().pop()
         else {
             panic!("nothing to place");

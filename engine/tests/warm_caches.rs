@@ -11,6 +11,7 @@ use tenon_engine::claims::Files;
 use tenon_engine::directory_cache::{DirectoryCacheStatus, DirectoryCacheUse};
 use tenon_engine::event::{Event, Kind, Status};
 use tenon_engine::report::{Ending, Outcome, Report, StepEnd, Transfer, WorkspaceUse};
+use tenon_engine::run_context::GENERATION;
 use tenon_engine::task_cache::{CacheMode, CacheStatus, CacheUse, InputsUse, Snapshot, TaskLimits};
 use tenon_engine::{AttemptId, Command, RunId, Submission, VerifiedOrigin, Work};
 
@@ -34,8 +35,7 @@ fn build() -> Value {
 fn run_on(mut binding: Value, tasks: Vec<Value>) -> Submission {
     binding["name"] = json!("source");
     let spec = json!({"workspaces": [{"name": "source"}], "tasks": tasks});
-    let mut run = pipeline_run(json!({"workspaces": [binding], "pipelineSpec": spec}));
-    run.context.get_or_insert_default().has_warm_caches = true;
+    let run = pipeline_run(json!({"workspaces": [binding], "pipelineSpec": spec}));
     origins::with(origins::main_branch(), run)
 }
 
@@ -383,7 +383,6 @@ fn an_ignored_workspace_is_not_filtered_unless_it_shares_its_claim() {
             ],
             "pipelineSpec": {"workspaces": names, "tasks": [made]},
         }));
-        run.context.get_or_insert_default().has_warm_caches = true;
         run.context.get_or_insert_default().defined_claims = ["tools".to_owned()].into();
         let mut sim = Sim::new(run);
         let attempt = sim.start_next();
@@ -491,11 +490,8 @@ fn the_end_of_a_task_shows_its_cached_directories_or_an_invalid_list() {
 
 #[test]
 fn the_annotations_have_no_effect_in_the_submission_of_an_older_release() {
-    let older = |annotations: Value| {
-        let mut run = run_of(vec![annotated("build", annotations)]);
-        run.context = Some(Box::default());
-        run
-    };
+    let older =
+        |annotations: Value| with_generation(14, run_of(vec![annotated("build", annotations)]));
     for cache in ["true", "false"] {
         let plain = older(json!({"tenon.dev/cache": cache}));
         let listing = older(json!({"tenon.dev/cache": cache, INPUTS: "src", CACHE_PATHS: "/"}));
@@ -513,11 +509,6 @@ fn the_annotations_have_no_effect_in_the_submission_of_an_older_release() {
     sim.run_step(&attempt, "one", None);
     let stored = json!(sim.engine.cached_results().next().unwrap());
     assert!(["inputs", "durationMs", "traits"].iter().all(|key| stored.get(key).is_none()));
-}
-
-fn with_generation(generation: Option<u32>, mut run: Submission) -> Submission {
-    run.context.get_or_insert_default().generation = generation;
-    run
 }
 
 /// Returns the key of a task's build caches. The value that is named `changed` differs from its
@@ -545,7 +536,7 @@ fn build_key_after_change(changed: &str) -> String {
     let params = ["passed", "propagated", "ignored", "unused", "trigger-event", "trigger-sender"]
         .map(|name| json!({"name": name, "value": value(name)}));
     object.spec.params = serde_json::from_value(json!(params)).unwrap();
-    let mut sim = Sim::new(with_generation(Some(16), run));
+    let mut sim = Sim::new(run);
     let first = sim.start_next();
     sim.run_step(&first, value("result"), None);
     let attempt = sim.start_next();
@@ -567,8 +558,8 @@ fn the_key_of_build_caches_changes_with_the_task_but_not_with_the_run() {
 fn a_path_in_both_lists_is_a_build_cache_from_generation_16_on() {
     let annotations = json!({CACHE_PATHS: "/a, /b", BUILD_CACHE_PATHS: "/a/out, /b"});
     for (generation, expected) in [
-        (None, json!([["/a", "/b"], null])),
-        (Some(16), json!([["/a", "/a/out", "/b"], ["/a/out", "/b"]])),
+        (15, json!([["/a", "/b"], null])),
+        (GENERATION, json!([["/a", "/a/out", "/b"], ["/a/out", "/b"]])),
     ] {
         let run = run_of(vec![annotated("build", annotations.clone())]);
         let mut sim = Sim::new(with_generation(generation, run));
@@ -586,7 +577,7 @@ fn a_result_that_needed_no_test_report_does_not_satisfy_a_task_that_needs_one() 
             "tenon.dev/test-reports": "r.xml",
             "tenon.dev/incomplete-test-reports": setting,
         });
-        with_generation(Some(16), run_of(vec![annotated("build", annotations)]))
+        run_of(vec![annotated("build", annotations)])
     };
     let mut sim = Sim::new(run("warn"));
     let attempt = sim.start_next();
@@ -601,7 +592,7 @@ fn a_result_that_needed_no_test_report_does_not_satisfy_a_task_that_needs_one() 
 
 #[test]
 fn an_ignored_failure_of_a_step_prevents_caching_from_generation_16_on() {
-    for (generation, expected) in [(None, CacheStatus::Stored), (Some(16), CacheStatus::NotCached)]
+    for (generation, expected) in [(15, CacheStatus::Stored), (GENERATION, CacheStatus::NotCached)]
     {
         let mut build = annotated("build", json!({"tenon.dev/cache": "true"}));
         build["taskSpec"]["steps"][0]["onError"] = json!("continue");
@@ -647,11 +638,11 @@ fn end_with_problems(sim: &mut Sim, exit_code: i32, [artifact, workspace]: [Opti
 fn a_task_with_unsaved_files_fails_from_generation_16_on() {
     let full = Some("the store is full");
     for (generation, exit_code, problems, reason) in [
-        (Some(16), 0, [full, None], "ArtifactNotSaved"),
-        (Some(16), 0, [None, full], "WorkspaceNotSaved"),
-        (Some(16), 0, [Some("no file matches dist"), None], "Succeeded"),
-        (Some(16), 1, [full, full], "StepFailed"),
-        (None, 0, [full, None], "Succeeded"),
+        (GENERATION, 0, [full, None], "ArtifactNotSaved"),
+        (GENERATION, 0, [None, full], "WorkspaceNotSaved"),
+        (GENERATION, 0, [Some("no file matches dist"), None], "Succeeded"),
+        (GENERATION, 1, [full, full], "StepFailed"),
+        (15, 0, [full, None], "Succeeded"),
     ] {
         let run = run_of(vec![annotated("build", json!({"tenon.dev/cache": "true"}))]);
         let mut sim = Sim::with_export(with_generation(generation, run));
@@ -673,14 +664,14 @@ fn an_outage_of_the_store_is_no_failure_from_generation_17_on() {
     let outage = Some("cannot store a pack: connection refused [blobs/remote]");
     let too_large = Some("the snapshot exceeds a limit [blobs/too-large]");
     for (generation, exit_code, problems, status) in [
-        (17, 0, [outage, None], Status::InfraFailed),
-        (17, 0, [None, outage], Status::InfraFailed),
-        (17, 0, [None, too_large], Status::Failed),
-        (17, 1, [outage, outage], Status::Failed),
+        (GENERATION, 0, [outage, None], Status::InfraFailed),
+        (GENERATION, 0, [None, outage], Status::InfraFailed),
+        (GENERATION, 0, [None, too_large], Status::Failed),
+        (GENERATION, 1, [outage, outage], Status::Failed),
         (16, 0, [None, outage], Status::Failed),
     ] {
         let run = run_of(vec![annotated("build", json!({}))]);
-        let mut sim = Sim::with_export(with_generation(Some(generation), run));
+        let mut sim = Sim::with_export(with_generation(generation, run));
         end_with_problems(&mut sim, exit_code, problems);
         assert_eq!(sim.task_end().status, Some(status), "{generation}, {problems:?}");
     }
@@ -696,7 +687,7 @@ fn a_checkout_without_its_git_server_is_no_failure() {
     ] {
         let mut clone = annotated("clone", json!({}));
         clone["taskSpec"]["steps"] = json!([{"name": "s", "ref": {"name": "git-clone"}}]);
-        let mut run = with_generation(Some(17), run_of(vec![clone]));
+        let mut run = run_of(vec![clone]);
         let command = [tenon_tekton::pod::NATIVE_PROGRAM, "native-step", "git-clone"];
         let action = json!({"metadata": {"name": "git-clone"}, "spec": {"image": image, "command": command}});
         run.step_actions.insert("git-clone".to_owned(), serde_json::from_value(action).unwrap());
@@ -708,10 +699,10 @@ fn a_checkout_without_its_git_server_is_no_failure() {
 
 #[test]
 fn unsaved_files_use_up_a_retry() {
-    for generation in [16, 17] {
+    for generation in [16, GENERATION] {
         let mut build = annotated("build", json!({}));
         build["retries"] = json!(1);
-        let mut sim = Sim::with_export(with_generation(Some(generation), run_of(vec![build])));
+        let mut sim = Sim::with_export(with_generation(generation, run_of(vec![build])));
         end_with_problems(&mut sim, 0, [Some("the store is full [blobs/io]"), None]);
         end_with_problems(&mut sim, 0, [None, None]);
         let end = sim.task_end();
@@ -726,7 +717,7 @@ fn a_workspace_that_cached_tasks_continue_counts_once() {
         made["runAfter"] = json!(Vec::from_iter((number > 0).then(|| format!("t{}", number - 1))));
         made
     });
-    let mut sim = Sim::new(with_generation(Some(16), run_of(tasks.collect())));
+    let mut sim = Sim::new(run_of(tasks.collect()));
     sim.engine.set_task_limits(TaskLimits { namespace_bytes: 2_000, ..TaskLimits::CLUSTER });
     for number in 0..5 {
         let attempt = sim.start_next();

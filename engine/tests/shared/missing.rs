@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use tenon_engine::{Command, Submission};
 
 use super::{ClaimTest, NOW, build, id};
-use crate::sim::pipeline_run;
+use crate::sim::{pipeline_run, with_generation};
 
 impl ClaimTest {
     /// Assigns the next attempt of run 1 to an agent, and returns the reasons of its warnings.
@@ -19,8 +19,7 @@ impl ClaimTest {
 
     fn start(&mut self, mut submission: Submission) {
         submission.run_id = id(1);
-        let context = submission.context.get_or_insert_default();
-        (context.generation, context.has_warm_caches) = (Some(17), true);
+        let submission = with_generation(17, submission);
         self.engine.apply(Command::Submit { time: NOW, submission: Box::new(submission) });
     }
 }
