@@ -365,6 +365,17 @@ fn a_claim_without_any_copy_fails_its_tasks_until_it_is_removed() {
 }
 
 #[test]
+fn a_claim_that_is_lost_after_the_placement_does_not_start_empty() {
+    let mut cluster = Cluster::with_lost_claim();
+    cluster.engine.bind_lost_claims(|_| true);
+    cluster.submit(2, one_writer());
+    let ClaimUse { name, owner, moves, .. } = cluster.place(2, "a", "x").unwrap();
+    cluster.engine.mark_directory_lost(&ClaimDirectory { name, owner, moves });
+    let attempt = cluster.attempt(2, "a");
+    assert_eq!(cluster.engine.claim_uses(&attempt)[0].files, Files::AtHome);
+}
+
+#[test]
 fn a_restored_cluster_gives_an_unused_claim_a_directory_that_no_agent_has() {
     let mut cluster = Cluster::default();
     cluster.engine.make_claim(NOW, "default", "data", None);

@@ -262,6 +262,11 @@ impl Engine {
             let mut home = run.home_of(name, run.find_claim(&self.shared, name)?);
             if let Some(shared) = self.shared.held(attempt.run, &pod.namespace, name) {
                 home.saves = shared.saves;
+                // The claim can be marked as lost after the attempt was placed, and before the agent
+                // gets it. The agent must then report the loss, and not create an empty directory.
+                if shared.would_start_empty() && run.requires_objects() {
+                    home.files = Files::AtHome;
+                }
             }
             if plan.repairs.contains(name) {
                 home.kind = DirectoryKind::RepairedHome;
