@@ -43,7 +43,7 @@ pub struct StoredHostList {
 }
 
 impl StoredHostList {
-    fn read(stored: &StoredObject) -> Result<StoredHostList> {
+    pub fn read(stored: &StoredObject) -> Result<StoredHostList> {
         StoredHostList::deserialize(&*stored.content).map_err(|_| {
             Fault::internal("a newer release has stored a list of hosts; upgrade this coordinator")
         })

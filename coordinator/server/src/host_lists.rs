@@ -120,12 +120,18 @@ impl Api {
         Ok(target)
     }
 
-    /// Returns the entries of the stored ExternalSecrets that provide the list's Secret.
+    /// Returns the entries of the stored ExternalSecrets that provide the list's Secret, and those
+    /// that the list already has. Only its removal releases them.
     async fn find_external_keys(&self, target: &ListTarget) -> Result<ExternalKeys> {
         let ListSource::Secret(name) = &target.source else { return Ok(ExternalKeys::new()) };
         let (node, namespace) = (self.node.clone(), target.namespace.clone());
         let mut all = blocking(move || node.read_external_keys(&namespace)).await?;
-        Ok(all.remove(name).unwrap_or_default())
+        let mut keys = all.remove(name).unwrap_or_default();
+        let (node, key) = (self.node.clone(), target.key());
+        if let Some(earlier) = blocking(move || node.stored_object(&key)).await? {
+            keys.extend(StoredHostList::read(&earlier)?.external_keys);
+        }
+        Ok(keys)
     }
 
     /// Returns a warning if the list's Secret is not stored. If its name is misspelt, the intended
