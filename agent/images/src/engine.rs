@@ -10,6 +10,7 @@ use std::process::Stdio;
 use std::str::FromStr;
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
 use tokio::process::Command;
 use tokio::time::timeout;
 
@@ -25,12 +26,21 @@ const INSPECT_TIMEOUT: Duration = Duration::from_secs(10);
 const MEASURE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A container engine from which images can be copied.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub enum Engine {
     /// The program `docker`.
     Docker,
     /// The program `podman`.
     Podman,
+}
+
+/// The image in a container engine from which a copy was made.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct CopySource {
+    engine: Engine,
+    /// The engine's ID for the image. Docker's containerd store has other IDs than this store.
+    id: Digest,
 }
 
 impl FromStr for Engine {
@@ -136,12 +146,21 @@ impl ImageStore {
     ) -> Result<Image> {
         let tracker = ProgressTracker::default();
         let import = async {
-            let (image, _) = self.import_from(engine, reference, &tracker).await?;
-            self.name_copy(image, reference, None).await
+            let (image, id) = self.import_from(engine, reference, &tracker).await?;
+            self.name_copy(image, reference, None, CopySource { engine, id }).await
         };
         tracker.report(progress, import).await.map_err(|error| {
             error.context(format!("cannot copy the image {reference:?} from {engine}"))
         })
+    }
+
+    /// Returns whether the engine from which an image was copied now has another image with this
+    /// name. An engine that does not respond, or no longer has the name, leaves the copy valid.
+    pub(crate) async fn is_outdated_copy(&self, image: &Image) -> Result<bool> {
+        let source = self.find_copy_source(&image.name)?;
+        let source = source.filter(|source| self.options().engines.contains(&source.engine));
+        let Some(source) = source else { return Ok(false) };
+        Ok(source.engine.find_id(short_name(&image.name)).await.is_ok_and(|id| id != source.id))
     }
 
     /// Copies an image from the first configured engine that has it for this platform. Without
@@ -162,7 +181,8 @@ impl ImageStore {
                         Origin::Machine
                     };
                     let manifest = self.confirm_origin(&image, origin, pull_configs).await?;
-                    return self.name_copy(image, reference, manifest).await.map(Some);
+                    let source = CopySource { engine: *engine, id };
+                    return self.name_copy(image, reference, manifest, source).await.map(Some);
                 }
                 Err(error) if matches!(error.kind, ErrorKind::NotFound | ErrorKind::Platform) => {}
                 Err(error) => {
@@ -203,10 +223,11 @@ impl ImageStore {
         image: Image,
         reference: &str,
         manifest: Option<Digest>,
+        source: CopySource,
     ) -> Result<Image> {
         let Some(name) = parse_unless_id(reference)? else { return Ok(image) };
         let manifest = manifest.or_else(|| Digest::parse(name.0.digest.as_deref()?));
-        self.assign_name(image, &name, manifest).await
+        self.assign_name(image, &name, manifest, Some(source)).await
     }
 
     /// Returns the copy of an image, which has no name yet, and the engine's ID for it.

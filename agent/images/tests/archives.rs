@@ -133,3 +133,30 @@ async fn a_missing_image_is_copied_from_docker_for_parallel_tasks() {
     assert_eq!(first.unwrap().layers, second.unwrap().layers);
     assert!(test.store.find(name).unwrap().unwrap().read_file("/bin/sh").unwrap().is_some());
 }
+
+#[tokio::test]
+async fn a_copy_follows_the_image_in_docker_and_outlives_it() {
+    let test = TestStore::with(|options| options.engines = vec![Engine::Docker]);
+    let name = format!("tenon-test/rebuilt-{}:dev", std::process::id());
+    let docker = |arguments: &[&str]| {
+        let output = std::process::Command::new("docker").args(arguments).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stdout).unwrap().trim().to_owned()
+    };
+    let build = |version: &str| {
+        let container = docker(&["create", "tenon-test/busybox", "true"]);
+        docker(&["commit", &format!("--change=WORKDIR {version}"), &container, &name]);
+        docker(&["rm", &container]);
+    };
+    let version = async || {
+        let image = test.store.ensure(&name, PullPolicy::Never, &[], &|_| {}).await;
+        image.unwrap().config.working_dir
+    };
+    build("/one");
+    assert_eq!(version().await, "/one");
+    docker(&["rmi", &name]);
+    assert_eq!(version().await, "/one");
+    build("/two");
+    assert_eq!(version().await, "/two");
+    docker(&["rmi", &name]);
+}

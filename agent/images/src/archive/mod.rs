@@ -90,7 +90,7 @@ impl ImageStore {
         for (image, names) in installed {
             for name in &names {
                 self.pull_records().record_public(&image.id)?;
-                images.push(self.assign_name(image.clone(), name, None).await?);
+                images.push(self.assign_name(image.clone(), name, None, None).await?);
             }
             images.extend(names.is_empty().then_some(image));
         }

@@ -248,7 +248,7 @@ impl Pull<'_> {
             let image = store.install(configuration, sources, self.tracker).await?;
             // Garbage collection can have removed the record before the image was locked.
             record_pull(&image.id)?;
-            return store.assign_name(image, name, Some(manifest_digest)).await;
+            return store.assign_name(image, name, Some(manifest_digest), None).await;
         }
         Err(nesting_error())
     }

@@ -24,6 +24,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::digest::Digest;
+use crate::engine::CopySource;
 use crate::error::if_exists;
 use crate::{Error, ErrorKind, ImageConfig, Result};
 
@@ -38,6 +39,9 @@ pub(crate) struct NameRecord {
     pub(crate) id: Digest,
     /// The digest of the manifest in the registry, or `None` if the image was not pulled.
     pub(crate) manifest: Option<Digest>,
+    /// The image that had this tag in a container engine when it was copied from there.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) copied_from: Option<CopySource>,
 }
 
 /// The stored record of an image, kept as a file in the `images` directory.

@@ -7,10 +7,11 @@ use std::path::PathBuf;
 use futures_util::future::try_join_all;
 use tokio::sync::{Semaphore, watch};
 
-use super::files::{ImageRecord, NameRecord, wait_for_lock};
+use super::files::{ImageRecord, NameRecord, read_record, wait_for_lock};
 use super::{ImageStore, with_name};
 use crate::blocking::run_blocking;
 use crate::digest::Digest;
+use crate::engine::CopySource;
 use crate::helper::Job;
 use crate::layer::UnpackRequest;
 use crate::layer::stream::FileSection;
@@ -107,12 +108,13 @@ impl ImageStore {
     }
 
     /// Assigns a name to an image. If the image has a registry manifest, the digest form of the
-    /// name (`name@digest`) is assigned too.
+    /// name (`name@digest`) is assigned too. `source` is set for a copy from a container engine.
     pub(crate) async fn assign_name(
         &self,
         image: Image,
         name: &ImageName,
         manifest: Option<Digest>,
+        source: Option<CopySource>,
     ) -> Result<Image> {
         let image = with_name(image, name, manifest.as_ref());
         let pinned = manifest.as_ref().map(|manifest| name.with_digest(manifest));
@@ -122,8 +124,15 @@ impl ImageStore {
             let id = Digest::try_from(image.id.clone()).map_err(Error::invalid)?;
             let store_lock = files.lock()?;
             for name in pinned.into_iter().chain([image.name.clone()]) {
-                let record = NameRecord { name, id: id.clone(), manifest: manifest.clone() };
-                files.write_record(&store_lock, &files.name_path(&record.name), &record)?;
+                let path = files.name_path(&name);
+                // A copy that follows its registry can still be rebuilt in the engine.
+                let previous = read_record::<NameRecord>(&path)?
+                    .filter(|previous| previous.manifest.is_some() && manifest.is_some())
+                    .and_then(|previous| previous.copied_from);
+                let copied_from = source.clone().or(previous).filter(|_| !name.contains('@'));
+                let record =
+                    NameRecord { name, id: id.clone(), manifest: manifest.clone(), copied_from };
+                files.write_record(&store_lock, &path, &record)?;
             }
             Ok(image)
         })

@@ -13,6 +13,7 @@ use tenon_webclient::Client;
 
 use crate::blocking::Cancellation;
 use crate::digest::Digest;
+use crate::engine::CopySource;
 use crate::helper::Job;
 use crate::name::ImageName;
 use crate::progress::{ByteCounter, ProgressTracker};
@@ -71,7 +72,7 @@ impl ImageStore {
     }
 
     /// Returns an image. If the store does not have it, the image is copied from a container engine
-    /// on this machine or pulled from its registry.
+    /// on this machine or pulled from its registry. A copy is renewed if the engine's image changes.
     ///
     /// `pull_configs` contains the Docker configurations of the image pull secrets. An image that
     /// was pulled with other secrets counts as missing. `progress` is not called if the image in
@@ -85,7 +86,13 @@ impl ImageStore {
         progress: &(dyn Fn(Progress) + Send + Sync),
     ) -> Result<Image> {
         let is_id = Digest::parse(reference).is_some();
-        let stored = self.find(reference)?;
+        let mut stored = self.find(reference)?;
+        if policy != PullPolicy::Always
+            && let Some(image) = &stored
+            && self.is_outdated_copy(image).await?
+        {
+            stored = None;
+        }
         let may_import = policy != PullPolicy::Always && stored.is_none();
         let tracker = ProgressTracker::default();
         let mut usable = None;
@@ -149,6 +156,12 @@ impl ImageStore {
         let Some(record) = record else { return Ok(None) };
         let image = self.find_by_id(&record.id)?;
         Ok(image.map(|image| with_name(image, &name, record.manifest.as_ref())))
+    }
+
+    /// Returns the source of the image with this full name, if it was copied from a container engine.
+    pub(crate) fn find_copy_source(&self, full_name: &str) -> Result<Option<CopySource>> {
+        let record: Option<NameRecord> = read_record(&self.0.files.name_path(full_name))?;
+        Ok(record.and_then(|record| record.copied_from))
     }
 
     pub(crate) fn find_by_id(&self, id: &Digest) -> Result<Option<Image>> {
