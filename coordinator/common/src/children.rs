@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tenon_builtin::drivers::ChildRunOutcome;
-use tenon_builtin::run::{PARENT_ATTEMPT, PARENT_CUSTOM_RUN, PARENT_TASK};
+use tenon_builtin::run::{PARENT_ATTEMPT, PARENT_CUSTOM_RUN, PARENT_TASK, inherit_pod_template};
 use tenon_engine::claims::PRIVATE_CLAIMS;
 use tenon_engine::command::RunObject;
 use tenon_engine::resolved::ResolvedReference;
@@ -79,8 +79,11 @@ pub fn prepare(
     now: Time,
     random: &mut dyn FnMut() -> u64,
 ) -> Result<(RequestDraft, PreparedRun), ChildRefusal> {
-    let text =
-        reveal_compared_values(mark_private_claims(run, parent).to_string(), parent, materials)?;
+    let mut child = mark_private_claims(run, parent);
+    if let RunObject::PipelineRun(outer) = &parent.run {
+        inherit_pod_template(&mut child, outer).map_err(intake::Error::from)?;
+    }
+    let text = reveal_compared_values(child.to_string(), parent, materials)?;
     let has_placeholders = text.contains(HIDDEN_SECRET_MARK);
     let annotation = |key: &str| run["metadata"]["annotations"][key].as_str().unwrap_or_default();
     let trace = TraceContext::of(parent.run_id, &parent.run);
