@@ -162,7 +162,7 @@ pub fn step_plan(
         binds: mounts.binds,
         tmpfs: vec![super::Tmpfs { target: "/tekton/creds".to_owned(), mode: 0o1777, size: None }],
         working_dir,
-        identity: identity(context.pod, step.security_context.as_ref())?,
+        identity: step_identity(context.pod, step)?,
         rights: rights(context.pod, step.security_context.as_ref())?,
         resources: resources(&step.compute_resources),
         probes: Probes::default(),
@@ -457,6 +457,19 @@ fn working_dir(
     Ok(Some(path))
 }
 
+/// Returns the identity of a step. A native step has no image that could name a user, so it gets
+/// one if it must not run as root.
+fn step_identity(pod: &Pod, step: &Step) -> Result<Identity, PodRefusal> {
+    /// The ID that images commonly give to the user `nonroot`.
+    const NON_ROOT_ID: i64 = 65532;
+    let mut identity = identity(pod, step.security_context.as_ref())?;
+    if step.image == NATIVE_IMAGE && identity.non_root && identity.user.is_none() {
+        identity.user = Some(NON_ROOT_ID);
+        identity.group.get_or_insert(NON_ROOT_ID);
+    }
+    Ok(identity)
+}
+
 fn identity(pod: &Pod, own: Option<&SecurityContext>) -> Result<Identity, PodRefusal> {
     let shared = pod.security_context.as_ref();
     let user = own
@@ -528,6 +541,21 @@ fn resources(requirements: &ResourceRequirements) -> Resources {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_native_step_gets_a_user_for_run_as_non_root() {
+        let user = |image: &str, context: serde_json::Value| {
+            let security_context = serde_json::from_value(context).unwrap();
+            let step = Step { image: image.to_owned(), ..Step::default() };
+            step_identity(&Pod { security_context, ..Pod::default() }, &step).unwrap().user
+        };
+        let non_root = serde_json::json!({"runAsNonRoot": true});
+        assert_eq!(user(NATIVE_IMAGE, non_root.clone()), Some(65532));
+        assert_eq!(user("busybox", non_root), None);
+        let with_user = serde_json::json!({"runAsNonRoot": true, "runAsUser": 7});
+        assert_eq!(user(NATIVE_IMAGE, with_user), Some(7));
+        assert_eq!(user(NATIVE_IMAGE, serde_json::json!({})), None);
+    }
 
     #[test]
     fn a_claim_can_contain_the_clone_of_another_user() {
