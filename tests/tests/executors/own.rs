@@ -203,6 +203,17 @@ fn statuses(tenon: &Tenon) -> Vec<String> {
 }
 
 #[test]
+fn after_a_failed_nested_run_the_hint_names_its_parent() {
+    let tenon = Tenon::host();
+    let failing = FAMILY.replace("script: 'printf", "script: 'exit 1; printf");
+    let said = tenon.run(&failing, &["--pipeline", "parent"]).expect(5);
+    let runs = tenon.tenon(&["runs", "list", "-o", "json"]).expect(0).stdout;
+    let runs: Vec<serde_json::Value> = serde_json::from_str(&runs).unwrap();
+    let parent = runs.last().unwrap()["id"].as_str().unwrap();
+    assert!(said.stderr.contains(&format!("tenon runs rerun {parent} --from-failed")), "{said:?}");
+}
+
+#[test]
 fn a_task_runs_another_pipeline_and_takes_it_with_it() {
     let tenon = Tenon::host();
     let said = tenon.run(FAMILY, &["--pipeline", "parent", "-o", "json"]).expect(0);

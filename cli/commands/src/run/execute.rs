@@ -39,9 +39,9 @@ use crate::protect::{
     reclaim_ownership, report_changes, save_before, writable_directories,
 };
 use crate::references::omit_reported_errors;
-use crate::runs::Project;
 use crate::runs::cancel::CancelRequest;
 use crate::runs::rerun::StoredRequest;
+use crate::runs::{Project, find_run};
 use crate::shell::{FailureShells, shell_command};
 use crate::signals::{ShutdownMode, Signals};
 use crate::{machine, random, terminal};
@@ -341,8 +341,9 @@ impl Session<'_> {
         if args.is_reproduction {
             return Ok((exit, NextCommands::default()));
         }
-        // After the last run, the name `latest` selects this run.
-        let name = if is_last { "latest".to_owned() } else { run_id.to_string() };
+        // A newer run, such as a nested one, takes the name `latest`.
+        let is_latest = is_last && find_run(&store, "latest").is_ok_and(|run| run.id == run_id);
+        let name = if is_latest { "latest".to_owned() } else { run_id.to_string() };
         let flags = state_dir_flag(&self.settings.state_dir);
         // The pod of a Kubernetes cluster cannot be recreated on this machine.
         let can_open_shell = hold.is_none() && args.backend != BackendChoice::Cluster;
