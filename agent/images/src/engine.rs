@@ -41,6 +41,9 @@ pub(crate) struct CopySource {
     engine: Engine,
     /// The engine's ID for the image. Docker's containerd store has other IDs than this store.
     id: Digest,
+    /// The name with the digest of an image whose registry could not be asked whether it has it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    unconfirmed: Option<String>,
 }
 
 impl FromStr for Engine {
@@ -147,7 +150,8 @@ impl ImageStore {
         let tracker = ProgressTracker::default();
         let import = async {
             let (image, id) = self.import_from(engine, reference, &tracker).await?;
-            self.name_copy(image, reference, None, CopySource { engine, id }).await
+            self.name_copy(image, reference, None, CopySource { engine, id, unconfirmed: None })
+                .await
         };
         tracker.report(progress, import).await.map_err(|error| {
             error.context(format!("cannot copy the image {reference:?} from {engine}"))
@@ -156,11 +160,22 @@ impl ImageStore {
 
     /// Returns whether the engine from which an image was copied now has another image with this
     /// name. An engine that does not respond, or no longer has the name, leaves the copy valid.
-    pub(crate) async fn is_outdated_copy(&self, image: &Image) -> Result<bool> {
+    ///
+    /// With `pull_configs`, a copy is also outdated if its registry now confirms that it came from there.
+    pub(crate) async fn is_outdated_copy(
+        &self,
+        image: &Image,
+        pull_configs: Option<&[Vec<u8>]>,
+    ) -> Result<bool> {
         let source = self.find_copy_source(&image.name)?;
         let source = source.filter(|source| self.options().engines.contains(&source.engine));
         let Some(source) = source else { return Ok(false) };
-        Ok(source.engine.find_id(short_name(&image.name)).await.is_ok_and(|id| id != source.id))
+        let Ok(id) = source.engine.find_id(short_name(&image.name)).await else { return Ok(false) };
+        if id != source.id {
+            return Ok(true);
+        }
+        let origin = source.unconfirmed.map_or(Origin::Machine, Origin::Unknown);
+        Ok(matches!(self.confirm_origin(image, origin, pull_configs).await?, Origin::Registry(_)))
     }
 
     /// Copies an image from the first configured engine that has it for this platform. Without
@@ -180,8 +195,18 @@ impl ImageStore {
                     } else {
                         Origin::Machine
                     };
-                    let manifest = self.confirm_origin(&image, origin, pull_configs).await?;
-                    let source = CopySource { engine: *engine, id };
+                    let (manifest, unconfirmed) = match self
+                        .confirm_origin(&image, origin, pull_configs)
+                        .await?
+                    {
+                        Origin::Machine => (None, None),
+                        Origin::Registry(pinned) => (
+                            ImageName::parse(&pinned)?.0.digest.as_deref().and_then(Digest::parse),
+                            None,
+                        ),
+                        Origin::Unknown(pinned) => (None, Some(pinned)),
+                    };
+                    let source = CopySource { engine: *engine, id, unconfirmed };
                     return self.name_copy(image, reference, manifest, source).await.map(Some);
                 }
                 Err(error) if matches!(error.kind, ErrorKind::NotFound | ErrorKind::Platform) => {}
@@ -194,27 +219,26 @@ impl ImageStore {
         first_error.map_or(Ok(None), Err)
     }
 
-    /// Returns the digest of a copied image in its registry, or `None` if it did not come from there.
+    /// Asks the registry about a copied image whose origin is unknown. Without an answer, it stays unknown.
     async fn confirm_origin(
         &self,
         image: &Image,
         origin: Origin,
         pull_configs: Option<&[Vec<u8>]>,
-    ) -> Result<Option<Digest>> {
-        let pinned = match (origin, pull_configs) {
-            (Origin::Registry(pinned), _) => ImageName::parse(&pinned)?,
-            (Origin::Unknown(pinned), Some(pull_configs)) => {
-                let (pinned, tracker) = (ImageName::parse(&pinned)?, ProgressTracker::default());
-                self.keep_public(image, pull_configs)?;
-                // The store already has all layers.
-                if self.pull_quickly(&pinned, pull_configs, &tracker).await.is_err() {
-                    return Ok(None);
-                }
-                pinned
-            }
-            _ => return Ok(None),
+    ) -> Result<Origin> {
+        let (Origin::Unknown(pinned), Some(pull_configs)) = (&origin, pull_configs) else {
+            return Ok(origin);
         };
-        Ok(pinned.0.digest.as_deref().and_then(Digest::parse))
+        let (name, tracker) = (ImageName::parse(pinned)?, ProgressTracker::default());
+        self.keep_public(image, pull_configs)?;
+        // The store already has all layers.
+        Ok(match self.pull_quickly(&name, pull_configs, &tracker).await {
+            Ok(_) => Origin::Registry(pinned.clone()),
+            Err(error) if matches!(error.kind, ErrorKind::NotFound | ErrorKind::Denied) => {
+                Origin::Machine
+            }
+            Err(_) => origin,
+        })
     }
 
     /// Gives a copied image its name, unless `reference` is an ID.

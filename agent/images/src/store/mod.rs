@@ -87,9 +87,10 @@ impl ImageStore {
     ) -> Result<Image> {
         let is_id = Digest::parse(reference).is_some();
         let mut stored = self.find(reference)?;
+        let refreshes = matches!(policy, PullPolicy::Refresh | PullPolicy::QuickRefresh);
         if policy != PullPolicy::Always
             && let Some(image) = &stored
-            && self.is_outdated_copy(image).await?
+            && self.is_outdated_copy(image, refreshes.then_some(pull_configs)).await?
         {
             stored = None;
         }
