@@ -413,7 +413,7 @@ fn an_upload_has_no_credentials_of_git_and_no_ignored_files() {
         (".tenonignore", "!generated\n"),
         (".env", "private"),
         ("generated", "needed"),
-        ("ci/secret.yaml", secret),
+        (".tekton/secret.yaml", secret),
     ] {
         fleet.tenon.file(&format!("source/{name}"), text);
     }
@@ -437,6 +437,95 @@ fn an_upload_has_no_credentials_of_git_and_no_ignored_files() {
     fleet.ask(&["runs", "rerun", "latest", "-w", "source=source"]).expect(0);
     fleet.ask(&["runs", "wait"]).expect(0);
     check_upload();
+}
+
+/// Runs a script in the directory of the test.
+fn run_script(fleet: &Fleet, script: &str) {
+    let script = format!(
+        "git() {{ command git -c user.name=t -c user.email=t@example.test \"$@\"; }}\n{script}"
+    );
+    let mut shell = fleet.tenon.program("sh");
+    let output = shell.args(["-ec", &script]).current_dir(fleet.tenon.dir()).output().unwrap();
+    assert!(output.status.success(), "{script}: {output:?}");
+}
+
+fn list_upload(fleet: &Fleet) -> String {
+    fleet.ask(&["runs", "files", "latest", "source"]).expect(0).stdout
+}
+
+const PLACEHOLDER: &str =
+    "{apiVersion: v1, kind: Secret, metadata: {name: app}, stringData: {v: placeholder}}";
+
+#[test]
+fn a_rerun_uploads_the_same_files_as_its_run() {
+    let fleet = Fleet::start(1);
+    fleet.tenon.file("source/token.txt", "a-very-secret-one");
+    fleet.tenon.file("source/app.yaml", PLACEHOLDER);
+    run_script(&fleet, "cd source; git init; git add app.yaml");
+
+    fleet.run(LIST_SOURCE, &["-w", "source=source", "--secret", "s:k=@source/token.txt"]).expect(0);
+    fleet.ask(&["runs", "rerun", "latest", "-w", "source=source"]).expect(0);
+    fleet.ask(&["runs", "wait"]).expect(0);
+
+    let list = list_upload(&fleet);
+    assert!(list.contains("app.yaml") && !list.contains("token.txt"), "{list}");
+}
+
+#[test]
+fn the_user_decides_whether_untracked_files_with_credentials_are_uploaded() {
+    let fleet = Fleet::start(1);
+    fleet.tenon.file("source/app.yaml", PLACEHOLDER);
+    run_script(
+        &fleet,
+        "git init --bare source/m.git
+         git --git-dir source/m.git remote add origin https://me:private@example.test/app",
+    );
+
+    let error = fleet.run(LIST_SOURCE, &["-w", "source=source"]).expect(2).stderr;
+    for text in ["app.yaml", "m.git/config", "`!PATH` sends it"] {
+        assert!(error.contains(text), "{error}");
+    }
+
+    fleet.tenon.file("source/.tenonignore", "!app.yaml\nm.git/config\n");
+    fleet.run(LIST_SOURCE, &["-w", "source=source"]).expect(0);
+    let list = list_upload(&fleet);
+    assert!(list.contains("app.yaml") && !list.contains("m.git/config"), "{list}");
+}
+
+#[test]
+fn an_upload_has_no_stashed_or_unreachable_objects() {
+    let fleet = Fleet::start(1);
+    fleet.tenon.file("source/.gitignore", ".env\n");
+    run_script(
+        &fleet,
+        "cd source; git init; git add .; git commit -m first
+         echo private-env >.env; git stash --all; git repack -ad; git stash pop
+         echo private-key >key; git add key; git reset; rm key
+         echo staged >new; git add new",
+    );
+
+    fleet.run(LIST_SOURCE, &["-w", "source=source"]).expect(0);
+
+    fleet.ask(&["runs", "files", "latest", "source", "--to", "out"]).expect(0);
+    run_script(
+        &fleet,
+        "cd out; git fsck; git cat-file --batch-all-objects --batch >../objects
+         grep -a staged ../objects; test -z \"$(grep -a private ../objects)\"",
+    );
+}
+
+#[test]
+fn general_patterns_apply_to_the_upload_of_an_ignored_directory() {
+    let fleet = Fleet::start(1);
+    fleet.tenon.file("source/.gitignore", ".env\n/deploy/\n");
+    fleet.tenon.file("source/deploy/.env", "private");
+    fleet.tenon.file("source/deploy/needed", "text");
+    run_script(&fleet, "git init source");
+
+    fleet.run(LIST_SOURCE, &["-w", "source=source/deploy"]).expect(0);
+
+    let list = list_upload(&fleet);
+    assert!(list.contains("needed") && !list.contains(".env"), "{list}");
 }
 
 #[test]

@@ -13,7 +13,7 @@ mod ci_environment;
 mod commit_checks;
 mod default_runs;
 pub mod git_copy;
-mod git_process;
+pub mod git_process;
 mod local_library;
 mod project_git;
 mod select_runs;

@@ -92,7 +92,8 @@ pub async fn save_before(
         state_dir: settings.state_dir.clone(),
         sent: submission
             .delegated
-            .then(|| SecretFiles::from_locations(settings.secrets.values().cloned())),
+            .then(|| SecretFiles::update(&settings.state_dir, settings.secrets.values().cloned()))
+            .transpose()?,
         limits: limits.clone(),
         backend,
         cancel: Arc::default(),

@@ -14,8 +14,9 @@ use tenon_proto::control::v1::GetRunObjectsRequest;
 use tenon_worktree::{CleanCopy, Copier, CopyLimits, Scope};
 use tokio_util::sync::CancellationToken;
 
-use super::Remote;
-use super::upload_selection::{IGNORE_FILE, OmittedFiles, SecretFiles, Selection, select_files};
+use super::reachable_objects::remove_unreachable_objects;
+use super::upload_selection::{IGNORE_FILE, OmittedFiles, Selection, select_files};
+use super::{Remote, SecretFiles};
 use crate::exit::{Exit, Failure};
 use crate::pipelines_as_code::git_copy::create_temporary_directory;
 use crate::signals::Signals;
@@ -72,16 +73,30 @@ impl CleanUpload {
     ) -> Result<CleanUpload, Failure> {
         let UploadRequest { workspace, source, is_clean, secrets, skipped } = request;
         let selection = select_files(source, secrets, skipped.as_deref(), is_cancelled);
-        let Selection { included, has_repository, omitted } = selection.map_err(|error| {
-            let message = format!("-w {workspace}={}: {error}", source.display());
-            Failure::new(Exit::Usage, message).code(codes::UPLOAD_FILES)
-        })?;
-        if !has_repository && !is_clean {
+        let Selection { included, repositories, undecided, omitted } =
+            selection.map_err(|error| {
+                let message = format!("-w {workspace}={}: {error}", source.display());
+                Failure::new(Exit::Usage, message).code(codes::UPLOAD_FILES)
+            })?;
+        if !undecided.is_empty() {
+            return Err(undecided_failure(workspace, &undecided));
+        }
+        if repositories.is_empty() && !is_clean {
             let filter = Filter::new(move |entry| included.contains(entry.path));
             return Ok(CleanUpload { files: source.clone(), filter, omitted, _directory: None });
         }
         let is_excluded = &mut |path: &Path, _: bool| !included.contains(path);
-        let copy = copy(source, *is_clean, is_excluded, is_cancelled).map_err(|error| {
+        let copy = copy(source, *is_clean, is_excluded, is_cancelled).and_then(|copy| {
+            let copies = repositories.iter().map(|path| copy.files.join(path));
+            for git_dir in copies.filter(|git_dir| git_dir.is_dir()) {
+                if is_cancelled() {
+                    return Err(io::Error::other("the upload was cancelled"));
+                }
+                remove_unreachable_objects(&git_dir)?;
+            }
+            Ok(copy)
+        });
+        let copy = copy.map_err(|error| {
             copy_failure(workspace, &error).hint(format!(
                 "to upload the directory without a repository, list .git in {IGNORE_FILE}"
             ))
@@ -110,6 +125,18 @@ impl CleanUpload {
             ));
         }
     }
+}
+
+fn undecided_failure(workspace: &str, files: &[PathBuf]) -> Failure {
+    let names: Vec<String> = files.iter().map(|file| file.display().to_string()).collect();
+    let message = format!(
+        "workspace {workspace}: these untracked files contain Secrets or credentials, and other \
+         users can download an upload: {}",
+        names.join(", ")
+    );
+    Failure::new(Exit::Usage, message).code(codes::UPLOAD_FILES).hint(format!(
+        "add a line for each file to {IGNORE_FILE}: `PATH` omits the file, and `!PATH` sends it"
+    ))
 }
 
 fn copy_failure(workspace: &str, error: &io::Error) -> Failure {

@@ -1,6 +1,7 @@
 //! Access to the runs of a cluster, for commands such as `tenon runs` and `tenon logs`.
 
 use std::collections::HashMap;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde::Serialize;
@@ -58,11 +59,12 @@ pub struct ClusterRuns {
     /// The async runtime, which prefetches events in the background while earlier ones are
     /// displayed.
     runtime: Runtime,
+    state_dir: PathBuf,
 }
 
 impl ClusterRuns {
     /// Connects to the cluster that `--server` selects.
-    pub fn open(servers: &str) -> Result<ClusterRuns, Failure> {
+    pub fn open(servers: &str, state_dir: &Path) -> Result<ClusterRuns, Failure> {
         let mut runtime = tokio::runtime::Builder::new_multi_thread();
         let runtime = runtime.worker_threads(1).enable_all().build();
         let runtime = runtime.map_err(|error| {
@@ -71,7 +73,7 @@ impl ClusterRuns {
         let within = runtime.enter();
         let remote = Remote::new(servers, CONNECT_TIMEOUT, false)?;
         drop(within);
-        Ok(ClusterRuns { remote, runtime })
+        Ok(ClusterRuns { remote, runtime, state_dir: state_dir.to_owned() })
     }
 
     fn ask<T, E>(&self, answer: impl Future<Output = Result<T, E>>) -> Result<T, Failure>
@@ -307,7 +309,8 @@ impl RunSource for ClusterRuns {
             } else {
                 find_clean_copies(&self.remote, &run.id).await?
             };
-            let (remote, secrets) = (&self.remote, &SecretFiles::Unknown);
+            let secrets = SecretFiles::update(&self.state_dir, std::iter::empty())?;
+            let (remote, secrets) = (&self.remote, &secrets);
             upload::upload_directories(remote, &named, &clean, secrets, args.quiet, &mut signals)
                 .await
         })?;

@@ -11,6 +11,8 @@ mod event_stream;
 mod find_run;
 mod names;
 mod notice_output;
+mod reachable_objects;
+mod secret_files;
 mod submit_run;
 mod summary_events;
 mod transfer;
@@ -34,9 +36,9 @@ pub use connection_check::check_connections;
 pub use find_run::{find_run, is_run_id};
 pub use names::{NameKind, PipelineName, Purpose, resolve_name, warn_about_unused_namespace};
 pub use notice_output::NoticeOutput;
+pub use secret_files::SecretFiles;
 pub use submit_run::submit_runs;
 pub use transfer::{TransferError, transfer};
-pub use upload_selection::SecretFiles;
 
 /// The name of the file that caches the most recently responsive coordinators, so that the next
 /// command tries them first.

@@ -55,7 +55,7 @@ pub async fn submit_runs(
     }
     let mut signals = Signals::listen()?;
     let secrets = requests.iter().flat_map(|it| find_secrets(&it.request).into_values());
-    let secrets = SecretFiles::from_locations(secrets);
+    let secrets = SecretFiles::update(&settings.state_dir, secrets)?;
     let workspaces = requests.first().map(|it| it.request.workspaces.as_slice());
     let workspaces = workspaces.unwrap_or_default();
     let clean: Vec<String> =

@@ -10,10 +10,10 @@ use tenon_blobs::{ChunkStore, Options, SaveResult, save};
 use tenon_intake::{directory, is_directory, sent};
 use tenon_reporter::pretty::format_size;
 
-use super::Remote;
 use super::clean_upload::{CleanUpload, UploadRequest};
 use super::transfer::{TransferError, transfer};
-use super::upload_selection::{IGNORE_FILE, OmittedFiles, SecretFiles};
+use super::upload_selection::{IGNORE_FILE, OmittedFiles};
+use super::{Remote, SecretFiles};
 use crate::exit::Failure;
 use crate::input::ResolvedPath;
 use crate::signals::Signals;

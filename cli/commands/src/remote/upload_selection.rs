@@ -11,8 +11,9 @@ use tenon_confined::{ConfinedDir, Visit, WalkEntry, WalkLimits};
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::load::{Source, load};
 use tenon_tekton::object::Object;
-use tenon_worktree::IgnoreRules;
+use tenon_worktree::{GitConfig, IgnoreRules};
 
+use super::secret_files::{SecretFile, SecretFiles};
 use crate::input;
 
 /// The name of the file whose patterns exclude files from an upload, or include ignored ones.
@@ -21,28 +22,15 @@ const WALK_LIMITS: WalkLimits = WalkLimits { depth: 256, entries: 10_000_000 };
 /// The maximum size of a file that is searched for Secrets, in bytes.
 const MAX_MANIFEST_BYTES: u64 = 16 << 20;
 
-/// The files from which a run takes its Secrets.
-#[derive(Clone)]
-pub enum SecretFiles {
-    Known(Vec<PathBuf>),
-    /// A cluster does not store the paths, so any file with a Secret can belong to a rerun.
-    Unknown,
-}
-
-impl SecretFiles {
-    /// Collects the files from the locations of a run's Secrets, which are paths or `--secret` flags.
-    pub fn from_locations(locations: impl Iterator<Item = String>) -> SecretFiles {
-        let files = locations.flat_map(|location| input::secrets::files_of_location(&location));
-        SecretFiles::Known(files.filter_map(|file| file.canonicalize().ok()).collect())
-    }
-}
-
 /// The entries of a directory that are uploaded. All paths are relative to this directory.
 #[derive(Default)]
 pub struct Selection {
     pub included: HashSet<PathBuf>,
-    /// Whether one of the entries is a `.git`, whose content is not listed.
-    pub has_repository: bool,
+    /// The entries named `.git`, whose content is not listed.
+    pub repositories: Vec<PathBuf>,
+    /// The files with credentials about which the user must decide. To send one could leak them, and to
+    /// omit one could change the result of the run.
+    pub undecided: Vec<PathBuf>,
     pub omitted: OmittedFiles,
 }
 
@@ -107,6 +95,8 @@ struct Selector<'a> {
     secrets: &'a SecretFiles,
     patterns: Patterns,
     git: IgnoreRules,
+    /// See [`find_stand_in`].
+    stand_in: Option<PathBuf>,
     cost: SearchCost,
     /// The state of each directory from `source` down to the parent of the current entry.
     parents: Vec<GitRules>,
@@ -124,11 +114,14 @@ pub fn select_files(
     let root = ConfinedDir::open_without_links(source)?;
     let patterns = Patterns::read(source)
         .map_err(|error| io::Error::other(format!("cannot read {IGNORE_FILE}: {error}")))?;
+    let mut git = IgnoreRules::default();
+    let stand_in = find_stand_in(&mut git, source);
     let mut selector = Selector {
         source,
         secrets,
         patterns,
-        git: IgnoreRules::default(),
+        git,
+        stand_in,
         cost: SearchCost::default(),
         parents: Vec::new(),
         selection: Selection::default(),
@@ -143,6 +136,15 @@ pub fn select_files(
     })?;
     selector.git.check_complete()?;
     Ok(selector.selection)
+}
+
+/// If Git ignores `source` itself, returns an imaginary directory next to it that Git does not ignore.
+/// Patterns such as `.env` apply to the files of `source` as if they were in this directory.
+fn find_stand_in(git: &mut IgnoreRules, source: &Path) -> Option<PathBuf> {
+    let parent = source.ancestors().find(|path| !git.is_ignored(path, true))?;
+    let stand_in = parent.join("tenon-upload");
+    let is_needed = parent != source && !source.join(".git").exists();
+    (is_needed && !git.is_ignored(&stand_in, true)).then_some(stand_in)
 }
 
 impl Selector<'_> {
@@ -167,13 +169,15 @@ impl Selector<'_> {
             }
         } else if self.has_secrets(entry) {
             self.selection.omitted.with_secrets.push(entry.path.to_owned());
+        } else if self.is_undecided(entry) {
+            self.selection.undecided.push(entry.path.to_owned());
         } else {
             for path in entry.path.ancestors() {
                 if !self.selection.included.insert(path.to_owned()) {
                     break;
                 }
             }
-            self.selection.has_repository |= is_repository;
+            self.selection.repositories.extend(is_repository.then(|| entry.path.to_owned()));
         }
         self.parents.push(rules);
         Ok(if is_repository { Visit::Skip } else { Visit::Enter })
@@ -189,8 +193,7 @@ impl Selector<'_> {
         let is_directory = entry.metadata.is_dir();
         let rules = match parent {
             GitRules::Apply
-                if entry.name != ".git"
-                    && self.git.is_ignored(&self.source.join(entry.path), is_directory) =>
+                if entry.name != ".git" && self.is_ignored(entry.path, is_directory) =>
             {
                 GitRules::Ignored
             }
@@ -205,22 +208,67 @@ impl Selector<'_> {
         rules
     }
 
-    /// Returns whether a file is omitted because of its Secrets. A committed manifest that the run does
-    /// not read is a part of the source code.
-    fn has_secrets(&mut self, entry: &WalkEntry<'_>) -> bool {
-        let path = self.source.join(entry.path);
-        let is_of_run = match self.secrets {
-            SecretFiles::Known(files) if files.contains(&path) => return true,
-            SecretFiles::Known(_) => entry.path.iter().any(|name| name == ".tekton"),
-            SecretFiles::Unknown => true,
-        };
-        let is_manifest = entry.metadata.is_file()
-            && path.extension().is_some_and(|end| end == "yaml" || end == "yml" || end == "json");
-        is_manifest
-            && (is_of_run || !self.git.is_tracked(&path))
-            && !self.patterns.names(entry.path)
-            && defines_secrets(entry)
+    fn is_ignored(&mut self, relative: &Path, is_directory: bool) -> bool {
+        let path = self.source.join(relative);
+        let moved = self.stand_in.as_ref().map(|directory| directory.join(relative));
+        self.git.is_ignored(&path, is_directory)
+            || moved.is_some_and(|moved| {
+                self.git.is_ignored(&moved, is_directory) && !self.git.is_tracked(&path)
+            })
     }
+
+    /// Returns whether a file is omitted because it supplies Secrets to runs.
+    fn has_secrets(&self, entry: &WalkEntry<'_>) -> bool {
+        let path = self.source.join(entry.path);
+        if self.secrets.current.iter().any(|file| file.path == path) {
+            return true;
+        }
+        let has_supplied = |file: &SecretFile| {
+            file.path.as_os_str() == path.as_os_str()
+                && (!file.is_manifest || defines_secrets(entry))
+        };
+        let is_pipeline_file =
+            is_manifest(entry) && entry.path.iter().any(|name| name == ".tekton");
+        !entry.metadata.is_dir()
+            && !self.patterns.names(entry.path)
+            && (self.secrets.earlier.iter().any(has_supplied)
+                || (is_pipeline_file && defines_secrets(entry)))
+    }
+
+    /// Returns whether a file belongs to [`Selection::undecided`]. A tracked file is a part of the source
+    /// code.
+    fn is_undecided(&mut self, entry: &WalkEntry<'_>) -> bool {
+        let is_config = is_config_of_bare_repository(entry);
+        (is_config || is_manifest(entry))
+            && !self.git.is_tracked(&self.source.join(entry.path))
+            && !self.patterns.names(entry.path)
+            && if is_config { has_credentials(entry) } else { defines_secrets(entry) }
+    }
+}
+
+fn is_manifest(entry: &WalkEntry<'_>) -> bool {
+    entry.metadata.is_file()
+        && entry.path.extension().is_some_and(|end| end == "yaml" || end == "yml" || end == "json")
+}
+
+fn is_config_of_bare_repository(entry: &WalkEntry<'_>) -> bool {
+    entry.name == "config"
+        && entry.metadata.is_file()
+        && ["HEAD", "objects"].iter().all(|name| entry.parent.metadata(name).is_ok())
+}
+
+/// Returns whether the settings of a repository have an HTTP header, or a URL with credentials.
+fn has_credentials(entry: &WalkEntry<'_>) -> bool {
+    let bytes = entry.open_file().and_then(|file| input::read_limited(file, MAX_MANIFEST_BYTES));
+    let Ok(bytes) = bytes else { return false };
+    let has_user = |text: &str| {
+        let rest = text.split_once("http://").or_else(|| text.split_once("https://"));
+        rest.is_some_and(|(_, rest)| rest.contains('@'))
+    };
+    let settings = GitConfig::parse(&bytes).0;
+    settings
+        .iter()
+        .any(|(key, value)| key.ends_with(".extraheader") || has_user(key) || has_user(value))
 }
 
 fn defines_secrets(entry: &WalkEntry<'_>) -> bool {
@@ -248,7 +296,7 @@ mod tests {
     const SECRET: &str = "{apiVersion: v1, kind: Secret, metadata: {name: s}, stringData: {k: v}}";
 
     /// Returns the selected files of a repository with this content of [`IGNORE_FILE`].
-    fn select(patterns: &str, secrets: &SecretFiles) -> String {
+    fn select(patterns: &str) -> String {
         let directory = tempfile::tempdir().unwrap();
         let root = directory.path().canonicalize().unwrap();
         for (name, text) in [
@@ -267,7 +315,8 @@ mod tests {
         let mut shell = Command::new("sh");
         shell.args(["-ec", "git init; git add tracked.yaml"]).current_dir(&root);
         assert!(shell.output().unwrap().status.success());
-        let included = select_files(&root, secrets, None, &|| false).unwrap().included;
+        let included =
+            select_files(&root, &SecretFiles::default(), None, &|| false).unwrap().included;
         let files = included.iter().filter(|path| root.join(path).is_file());
         let mut files: Vec<&str> = files.map(|path| path.to_str().unwrap()).collect();
         files.retain(|name| !name.starts_with('.'));
@@ -286,12 +335,7 @@ mod tests {
             ("!*.yaml", "src/main tracked.yaml"),
             ("!/untracked.yaml", "src/main tracked.yaml untracked.yaml"),
         ] {
-            assert_eq!(select(patterns, &SecretFiles::Known(Vec::new())), expected, "{patterns}");
+            assert_eq!(select(patterns), expected, "{patterns}");
         }
-    }
-
-    #[test]
-    fn a_rerun_also_omits_tracked_files_with_secrets() {
-        assert_eq!(select("", &SecretFiles::Unknown), "src/main");
     }
 }

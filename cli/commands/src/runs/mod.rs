@@ -164,7 +164,7 @@ pub trait RunSource {
 /// Opens the runs of the cluster at `server`. Without a server, opens the runs of this machine.
 pub fn open(server: Option<&str>, state_dir: &Path) -> Result<Box<dyn RunSource>, Failure> {
     Ok(match server {
-        Some(server) => Box::new(ClusterRuns::open(server)?),
+        Some(server) => Box::new(ClusterRuns::open(server, state_dir)?),
         None => Box::new(local_runs::LocalRuns::new(state_dir)),
     })
 }
