@@ -279,11 +279,23 @@ fn defines_secrets(entry: &WalkEntry<'_>) -> bool {
         return false;
     };
     let source = Source { name: entry.path.display().to_string(), text: (*text).into() };
-    let bundle = load(&[source], &FeatureFlags::default()).bundle;
-    bundle.documents.iter().any(|document| match &document.object {
+    let loaded = load(&[source], &FeatureFlags::default());
+    // The bundle lacks invalid documents, such as a Secret with an unquoted number.
+    if loaded.has_errors() && resembles_secret(&text) {
+        return true;
+    }
+    loaded.bundle.documents.iter().any(|document| match &document.object {
         Object::Secret(secret) => !secret.data.is_empty() || !secret.string_data.is_empty(),
         _ => false,
     })
+}
+
+/// Returns whether a text has the kind and the values of a Secret, in YAML or JSON.
+fn resembles_secret(text: &str) -> bool {
+    let words = text.split(|sign: char| sign.is_whitespace() || "\"':,{}".contains(sign));
+    let words: Vec<&str> = words.filter(|word| !word.is_empty()).collect();
+    words.windows(2).any(|pair| pair[0] == "kind" && pair[1] == "Secret")
+        && words.iter().any(|word| ["data", "stringData"].contains(word))
 }
 
 #[cfg(test)]
