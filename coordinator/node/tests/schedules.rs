@@ -184,7 +184,7 @@ async fn a_scheduled_run_keeps_the_warnings_about_its_files() {
     let files = json!([{"name": "run.yaml", "text": text}]);
     node.post("/v1/schedules", json!({"name": "a", "cron": "0 3 * * *", "files": files})).await;
     let started = node.post("/v1/schedules/default/a/start", json!({})).await;
-    let id = started.json()["run"]["id"].as_str().expect("a run").to_owned();
+    let id = started.json()["id"].as_str().expect("a run").to_owned();
     let events = node.get(&format!("/v1/runs/{id}/events?kind=run-start")).await;
     assert!(events.text().contains("priorityClassName has no effect"), "{events:?}");
     stop(&mut nodes).await;

@@ -514,13 +514,13 @@ async fn many_small_changes_of_annotations_add_up_to_a_large_one() {
 #[tokio::test]
 async fn a_full_namespace_only_accepts_changes_that_do_not_grow_it() {
     let server =
-        Server::start(Limits { namespace_object_bytes: 38_000, ..Limits::default() }).await;
-    let value = "x".repeat(10_000);
+        Server::start(Limits { namespace_object_bytes: 280_000, ..Limits::default() }).await;
+    let value = "x".repeat(100_000);
     for name in ["a", "b"] {
         assert_eq!(server.post(MAPS, &map(name, &value)).await.status, 201);
     }
     let (code, _, message) = status(&server.post(MAPS, &map("c", &value)).await);
-    assert!(code == 413 && message.contains("the limit is 38000"), "{code} {message}");
+    assert!(code == 413 && message.contains("the limit is 280000"), "{code} {message}");
     let other = "/api/v1/namespaces/other/configmaps";
     assert_eq!(server.post(other, &map("c", &value)).await.status, 201);
 
