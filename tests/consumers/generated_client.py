@@ -289,6 +289,7 @@ def change_machines(api: CheckedClient, agent: Any) -> None:
         lambda: [member["role"] for member in api("clusterStatus")["members"]] == ["voter"] * 2,
     )
     api("clusterAdd", body={"url": url})
+    api("confirmBackup")
     api("clusterTransfer", body={"to": "c1"})
     api("clusterRemove", "c2", force=True)
 
