@@ -130,7 +130,7 @@ impl Cluster {
         let attempt = self.attempt(run, task);
         let used = self.engine.claim_uses(&attempt).remove(0);
         let saved = Transfer { snapshot: task.to_owned(), ..Transfer::default() };
-        let saved = Some(saved).filter(|_| used.writes && is_saved);
+        let saved = (used.writes && is_saved).then_some(saved);
         let used = WorkspaceUse { claim: used.name, saved, ..WorkspaceUse::default() };
         let ending = if exit_code == 0 { Ending::Completed } else { Ending::Error };
         let end = StepEnd { step: "s".to_owned(), exit_code, ending, ..StepEnd::default() };

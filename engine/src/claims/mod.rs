@@ -109,6 +109,7 @@ pub(crate) struct PreviousHome {
 /// the name of the agent with the files.
 #[derive(Deserialize)]
 #[serde(untagged)]
+#[expect(clippy::large_enum_variant, reason = "a value only exists while a claim is decoded")]
 enum StoredClaim {
     Home(String),
     Claim {

@@ -138,7 +138,7 @@ impl Masker {
                 if let Some(rest) = wrapped_bytes.checked_sub(value.len().max(MIN_WRAPPED_BYTES)) {
                     wrapped_bytes = rest;
                     let mut add = |form: Vec<u8>| {
-                        all.push((form.into(), MatchScope::Anywhere, Batch::Second))
+                        all.push((form.into(), MatchScope::Anywhere, Batch::Second));
                     };
                     written::base64_wrapped(value.trim_ascii(), &mut add);
                     add(written::url_path(value.trim_ascii()));

@@ -78,7 +78,7 @@ fn collect_claim_names<'a>(json: &'a Value, names: &mut BTreeSet<&'a str>) {
     names.extend(json["persistentVolumeClaim"]["claimName"].as_str());
     match json {
         Value::Object(fields) => {
-            fields.values().for_each(|field| collect_claim_names(field, names))
+            fields.values().for_each(|field| collect_claim_names(field, names));
         }
         Value::Array(items) => items.iter().for_each(|item| collect_claim_names(item, names)),
         _ => {}
