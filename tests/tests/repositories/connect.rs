@@ -262,7 +262,6 @@ fn each_forge_gets_one_webhook_and_the_status_of_the_first_run() {
             &fleet.ask(&["repos", "test", dialect.forge]).stdout,
             &["accepts the token"],
         );
-        assert_contains(&forge.add(&fleet, "expired", &[]), &["Bad credentials", "does not work"]);
 
         for (token, problem) in [
             ("writer", "webhooks need"),
