@@ -206,7 +206,7 @@ pub fn build(
     context.budget.check().map_err(PodRefusal::from)?;
     machine.policy.isolate(pod, &mut plan, machine.user_isolation)?;
     crate::host_proxy::plan::apply(task, pod, machine, &mut plan)?;
-    super::limits::apply(&mut plan, dir, machine, pod, &volumes);
+    super::limits::apply(&mut plan, dir, machine, pod, &volumes)?;
     plan.secrets = secret_values
         .into_iter()
         .chain(task.mask.iter().map(|text| text.clone().into_bytes()))

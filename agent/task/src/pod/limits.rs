@@ -180,21 +180,21 @@ where
     }
 }
 
-/// Adds the limits of the machine and of the volumes to a plan, and warnings about the limits that
-/// cannot be enforced.
+/// Adds the limits of the machine and of the volumes to a plan. Fails if the task needs a device, or
+/// has a `sizeLimit` that cannot be enforced.
 pub(super) fn apply(
     plan: &mut PodPlan,
     dir: &PodDir,
     machine: &MachineContext,
     pod: &Pod,
     locations: &Volumes,
-) {
+) -> Result<(), PodRefusal> {
+    check_no_devices(pod)?;
     let (budget, command) = (machine.memory, machine.policy.command);
     for container in plan.steps.iter_mut().chain(&mut plan.sidecars) {
         plan.warnings.extend(budget.limit_container(container, command));
     }
     plan.storage_limit = StorageLimit::find(plan, dir, machine, pod, locations);
-    plan.warnings.extend(device_warning(pod));
     let can_measure = machine.visible_files != VisibleFiles::Copies;
     let mut requested_memory = 0_u64;
     for volume in &pod.volumes {
@@ -203,16 +203,18 @@ pub(super) fn apply(
             continue;
         };
         let name = &volume.name;
-        let problem = match (location.size_limit, can_measure) {
-            (None, false) => Some("has no effect, because the Docker daemon is on another machine"),
-            (None, true) if is_in_memory(volume) => Some(
-                "is only checked every few seconds, because the task uses subPath, breakpoints, \
-                 artifacts or test reports",
-            ),
-            _ => None,
-        };
-        let describe = |problem| format!("the sizeLimit of the volume \"{name}\" {problem}");
-        plan.warnings.extend(problem.map(describe));
+        if location.size_limit.is_none() && !can_measure {
+            return Err(refusal(format!(
+                "cannot enforce the sizeLimit of the volume \"{name}\", because the Docker daemon is \
+                 on another machine: remove the limit, or run the task on another agent"
+            )));
+        }
+        if location.size_limit.is_none() && is_in_memory(volume) {
+            plan.warnings.push(format!(
+                "the sizeLimit of the volume \"{name}\" is only checked every few seconds, because \
+                 the task uses subPath, breakpoints, artifacts or test reports"
+            ));
+        }
         if is_in_memory(volume) {
             requested_memory = requested_memory.saturating_add(bytes);
         }
@@ -236,17 +238,24 @@ pub(super) fn apply(
             message,
         });
     }
+    Ok(())
 }
 
-/// Returns a warning if a container has a limit for a device, such as a GPU. The submitter has not
-/// seen a warning if the Task is stored or remote.
-pub fn device_warning(pod: &Pod) -> Option<String> {
+/// Fails if a container has a limit for a device, such as a GPU. Validation refuses such limits, but
+/// does not see the reruns of runs from earlier releases.
+fn check_no_devices(pod: &Pod) -> Result<(), PodRefusal> {
     let steps = pod.steps.iter().map(|step| &step.compute_resources);
     let all = steps.chain(pod.sidecars.iter().map(|sidecar| &sidecar.compute_resources));
-    let mut names = all.flat_map(|resources| resources.limits.keys());
-    let name =
-        names.find(|name| !["cpu", "memory", "ephemeral-storage"].contains(&name.as_str()))?;
-    Some(format!("the limit for {name:.80} has no effect, so this task gets no such device"))
+    let device = all.flat_map(|resources| &resources.limits).find(|(name, count)| {
+        !["cpu", "memory", "ephemeral-storage"].contains(&name.as_str()) && count.0 != "0"
+    });
+    device.map_or(Ok(()), |(name, _)| {
+        Err(refusal(format!("Tenon cannot provide the resource {name:.80}: remove its limit")))
+    })
+}
+
+fn refusal(message: String) -> PodRefusal {
+    PodRefusal { reason: "CreateContainerConfigError", message }
 }
 
 /// Returns whether a volume is an `emptyDir` in memory.
@@ -263,6 +272,18 @@ pub(super) fn requested_size(volume: &Volume) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_task_that_needs_a_device_is_refused() {
+        let check = |limits: serde_json::Value| {
+            let step = serde_json::json!({"computeResources": {"limits": limits}});
+            let steps = vec![serde_json::from_value(step).unwrap()];
+            check_no_devices(&Pod { steps, ..Pod::default() }).map_err(|refusal| refusal.message)
+        };
+        assert_eq!(check(serde_json::json!({"cpu": "1", "nvidia.com/gpu": "0"})), Ok(()));
+        let message = check(serde_json::json!({"nvidia.com/gpu": "1"})).unwrap_err();
+        assert!(message.contains("cannot provide the resource nvidia.com/gpu"), "{message}");
+    }
 
     #[test]
     fn the_default_limit_leaves_memory_for_the_agent() {

@@ -42,7 +42,7 @@ pub use dir::{PodDir, RecoveredWork, attempt_key};
 pub use dir::{READY_CONTENT, runs_dir};
 pub use dry_run::{KeysByName, dry_run};
 pub use fs_group::GroupedVolumes;
-pub use limits::{MemoryBudget, SizeLimit, device_warning, machine_memory};
+pub use limits::{MemoryBudget, SizeLimit, machine_memory};
 pub use materials::{ConfigMapValues, Materials, SecretValues};
 pub use plan::{
     Bind, Confinement, ContainerCommand, ContainerKind, ContainerPlan, Env, Identity, PodPlan,
