@@ -1,5 +1,6 @@
 //! Tasks whose image has a tag that moves, on Docker and in Tenon's own containers.
 
+use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -16,6 +17,14 @@ const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 const OUTAGE: usize = 0;
 /// The value of [`Registry::latest`] with which a proxy blocks the registry.
 const BLOCKED: usize = usize::MAX;
+/// The value of [`Registry::latest`] with which the registry has deleted all images.
+const CLEANED: usize = usize::MAX - 1;
+/// A program `docker` that describes images as Podman does, without saying whether they were pulled.
+const AS_PODMAN: &str = r#"#!/bin/sh
+PATH=${PATH#*:}
+[ "$1 $2 $3" = "image inspect --" ] || exec docker "$@"
+docker "$@" | sed 's/"Id":/"ManifestType": "", "Id":/'
+"#;
 
 /// A registry with two images that print `v1` and `v2`.
 struct Registry {
@@ -62,6 +71,7 @@ impl Registry {
                 (OUTAGE, _) => return reply(503, "{}"),
                 (BLOCKED, _) => return reply(403, "<html>Blocked</html>"),
                 (_, "") => return reply(200, "{}"),
+                (CLEANED, _) => return reply(404, "{}"),
                 (version, "latest") => &manifests[version - 1],
                 _ => match blobs.iter().find(|(digest, _)| digest == name) {
                     Some((_, blob)) => blob,
@@ -170,6 +180,30 @@ fn an_agent_does_not_use_its_copy_of_latest_without_an_answer_of_the_registry() 
     registry.publish(BLOCKED);
     assert_eq!(find_event(&run_with(""), "task-end")["reason"], "infra/image-pull");
     assert_eq!(run_with("IfNotPresent").expect(0).log(), ["v1"]);
+}
+
+#[test]
+fn an_agent_refuses_a_latest_of_unknown_origin_whose_digest_is_gone() {
+    let tenon = Tenon::containers();
+    let program = tenon.file("bin/docker", AS_PODMAN);
+    std::fs::set_permissions(&program, PermissionsExt::from_mode(0o755)).unwrap();
+    let path = format!("{}/bin:{}", tenon.dir().display(), std::env::var("PATH").unwrap());
+    let fleet = Fleet::start_on(tenon.with_env("PATH", &path), 1, &[]);
+    let registry = Registry::start(&fleet.tenon);
+    let run = || {
+        let spec = json!({"steps": [{"image": registry.image()}]});
+        let metadata = json!({"name": "t"});
+        let task = json!({"apiVersion": "tekton.dev/v1", "kind": "Task", "metadata": metadata, "spec": spec});
+        fleet.run(&task.to_string(), &["-o", "json"])
+    };
+    docker(&["pull", "--quiet", &registry.image()]);
+    registry.publish(CLEANED);
+    let refused = run().expect(5).stdout;
+    assert!(refused.contains("imagePullPolicy: IfNotPresent"), "{refused}");
+
+    // The agent asks again, so a registry that confirms the digest later also replaces the image.
+    registry.publish(2);
+    assert_eq!(run().expect(0).log(), ["v2"]);
 }
 
 #[test]

@@ -18,7 +18,10 @@ use crate::blocking::run_blocking;
 use crate::digest::Digest;
 use crate::name::ImageName;
 use crate::progress::ProgressTracker;
-use crate::{Error, ErrorKind, Image, ImageStore, Origin, Phase, Progress, Result, short_name};
+use crate::{
+    Error, ErrorKind, Image, ImageStore, Origin, Phase, Progress, Result, UNKNOWN_ORIGIN,
+    short_name,
+};
 
 /// The timeout for asking a container engine whether it has an image.
 const INSPECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -41,7 +44,7 @@ pub(crate) struct CopySource {
     engine: Engine,
     /// The engine's ID for the image. Docker's containerd store has other IDs than this store.
     id: Digest,
-    /// The name with the digest of an image whose registry could not be asked whether it has it.
+    /// The name with the digest of an image that may have come from a registry, which has not confirmed it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     unconfirmed: Option<String>,
 }
@@ -219,7 +222,8 @@ impl ImageStore {
         first_error.map_or(Ok(None), Err)
     }
 
-    /// Asks the registry about a copied image whose origin is unknown. Without an answer, it stays unknown.
+    /// Asks the registry about a copied image whose origin is unknown. Unless the registry has its
+    /// digest, it stays unknown.
     async fn confirm_origin(
         &self,
         image: &Image,
@@ -229,16 +233,29 @@ impl ImageStore {
         let (Origin::Unknown(pinned), Some(pull_configs)) = (&origin, pull_configs) else {
             return Ok(origin);
         };
-        let (name, tracker) = (ImageName::parse(pinned)?, ProgressTracker::default());
         self.keep_public(image, pull_configs)?;
-        // The store already has all layers.
-        Ok(match self.pull_quickly(&name, pull_configs, &tracker).await {
-            Ok(_) => Origin::Registry(pinned.clone()),
+        let is_confirmed = self.pull_digest(pinned, pull_configs).await.is_ok();
+        Ok(if is_confirmed { Origin::Registry(pinned.clone()) } else { origin })
+    }
+
+    /// Fails if the origin of a copied image is unknown, and its registry does not have its digest.
+    pub(crate) async fn check_origin(&self, image: &Image, pull_configs: &[Vec<u8>]) -> Result<()> {
+        let source = self.find_copy_source(&image.name)?;
+        let pinned = source.and_then(|source| source.unconfirmed);
+        // An image with a digest of its own has been pulled since it was copied.
+        let Some(pinned) = pinned.filter(|_| image.digest == image.id) else { return Ok(()) };
+        match self.pull_digest(&pinned, pull_configs).await {
             Err(error) if matches!(error.kind, ErrorKind::NotFound | ErrorKind::Denied) => {
-                Origin::Machine
+                Err(Error::new(ErrorKind::NotFound, UNKNOWN_ORIGIN))
             }
-            Err(_) => origin,
-        })
+            _ => Ok(()),
+        }
+    }
+
+    /// Pulls a copied image by its digest. The store already has all layers.
+    async fn pull_digest(&self, pinned: &str, pull_configs: &[Vec<u8>]) -> Result<Image> {
+        let name = ImageName::parse(pinned)?;
+        self.pull_quickly(&name, pull_configs, &ProgressTracker::default()).await
     }
 
     /// Gives a copied image its name, unless `reference` is an ID.

@@ -48,7 +48,7 @@ pub use image::{Image, ImageConfig};
 pub use manifest::Platform;
 pub use name::short_name;
 pub use options::{Limits, StoreOptions, parse_size, store_directory};
-pub use origin::Origin;
+pub use origin::{Origin, UNKNOWN_ORIGIN};
 pub use ownership::{IdRange, Ownership, SubordinateIds, UserNamespace};
 pub use progress::{Phase, Progress};
 pub use refresh::REFRESH_TIMEOUT;

@@ -2,7 +2,7 @@
 
 use bollard::query_parameters::InspectImageOptions;
 use serde_json::json;
-use tenon_images::Origin;
+use tenon_images::{Origin, UNKNOWN_ORIGIN};
 use tenon_task::image_failure::{ImageError, PullCause};
 use tenon_task::image_resolution::warn_of_outdated_image;
 
@@ -33,6 +33,9 @@ impl Images {
         let lookup = Pull { reference: &pinned, is_optional: true, ..pull };
         match self.pull(lookup, &mut false).await {
             Ok(_) => Ok(true),
+            Err(ImageError::Pull { cause: cause @ PullCause::Image, .. }) if self.is_agent => {
+                Err(ImageError::Pull { cause, message: UNKNOWN_ORIGIN.to_owned() })
+            }
             Err(ImageError::Pull { cause: PullCause::Image, .. }) => Ok(false),
             Err(ImageError::Pull { message, .. }) => {
                 warn_of_outdated_image(pull.sink, pull.reference, &message).await;

@@ -103,6 +103,9 @@ impl ImageStore {
                 self.keep_public(&image, pull_configs)?;
             } else if self.pull_records().allows(reference, &image.id, names, pull_configs)? {
                 if !needs_refresh(&image, policy) {
+                    if policy == PullPolicy::Refresh {
+                        self.check_origin(&image, pull_configs).await?;
+                    }
                     return Ok(image);
                 }
                 usable = Some(image);
@@ -119,6 +122,9 @@ impl ImageStore {
                 }
             }
             if let Some(image) = usable {
+                if policy == PullPolicy::Refresh {
+                    self.check_origin(&image, pull_configs).await?;
+                }
                 tracker.reset();
                 let newer = self.refresh(&image, &name, policy, pull_configs, &tracker).await?;
                 return Ok(Some(newer.unwrap_or(image)));
