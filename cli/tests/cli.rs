@@ -554,6 +554,26 @@ fn validate_ends_with_a_report_only_for_an_installation() {
     }
 }
 
+#[test]
+fn validate_names_the_claim_and_the_account_that_a_run_needs() {
+    let run = "{apiVersion: tekton.dev/v1, kind: TaskRun, metadata: {name: backup}, spec: {
+        serviceAccountName: publisher,
+        workspaces: [{name: w, persistentVolumeClaim: {claimName: dumps}}],
+        taskSpec: {workspaces: [{name: w}], steps: [{image: busybox, script: ls}]}}}";
+    let dir = dir_with(&[("run.yaml", run)]);
+    let run_tenon = |args: &[&str]| {
+        let output = tenon(dir.path(), &[args, &["--state-dir", "state"]].concat(), &[]);
+        assert_eq!(output.code, 0, "{}", output.stderr);
+        output.stderr
+    };
+    let warnings = run_tenon(&["validate", "run.yaml"]);
+    assert!(warnings.contains("tenon claims create dumps"), "{warnings}");
+    assert!(warnings.contains("ServiceAccount \"publisher\" is not in the files"), "{warnings}");
+
+    run_tenon(&["claims", "create", "dumps"]);
+    assert!(!run_tenon(&["validate", "run.yaml"]).contains("claim/missing"));
+}
+
 /// Returns a PipelineRun for pull requests that change these paths.
 fn filtered_run(name: &str, paths: &str) -> String {
     format!(

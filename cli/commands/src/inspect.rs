@@ -101,11 +101,17 @@ pub fn validate(args: &ValidateArgs, state_dir: &Path) -> Result<Exit, Failure> 
         input.diagnostics.extend(missing);
     }
     let files = Installation::read(&sources, &args.files.file, args.namespace.as_deref());
-    let report = files.needs_report().then(|| {
-        let plans = Plans::new(&Planner::new(&files, &args.files.feature_flag, fetched));
+    let plan = || Plans::new(&Planner::new(&files, &args.files.feature_flag, fetched));
+    let mut report = None;
+    if files.needs_report() {
+        let plans = plan();
         input.diagnostics.extend(installation::refusal_warnings(&triggers, &plans));
-        installation::analyse(&files, &input, &template_warnings, &plans)
-    });
+        report = Some(installation::analyse(&files, &input, &template_warnings, &plans));
+    } else if valid && installation::may_require_objects(&sources) {
+        let (claims, _lock) = crate::claims::claim_directories(state_dir)?;
+        let missing = installation::find_required_objects(&files, &input.bundle, &plan(), &claims);
+        input.diagnostics.extend(missing);
+    }
     let of = |severity: &'static str| -> Vec<DiagnosticEntry<'_>> {
         let faults = input.diagnostics.iter().map(DiagnosticEntry::new);
         faults.filter(|fault| fault.severity == severity).collect()

@@ -145,12 +145,10 @@ fn accounts_step(installation: &Installation, plans: &Plans<'_>) -> Finding {
 }
 
 fn claims_step(installation: &Installation, plans: &Plans<'_>) -> Finding {
-    let (kind, mut missing) = ("PersistentVolumeClaim", Missing::default());
+    let mut missing = Missing::default();
     for (run, task) in plans.tasks() {
-        let namespace = run.plan.namespace.as_deref();
-        let claims = task.needs.claims.iter();
-        for name in claims.filter(|name| installation.find(kind, name, namespace).is_none()) {
-            missing.add(kind, namespace, name);
+        for name in run.plan.missing_claims(task, installation) {
+            missing.add("PersistentVolumeClaim", run.plan.namespace.as_deref(), name);
             missing.users.push(run.owner);
         }
     }

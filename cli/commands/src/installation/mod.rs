@@ -23,6 +23,7 @@ mod plans;
 mod render;
 mod report;
 mod repositories;
+mod required_objects;
 mod restrictions;
 mod samples;
 mod secrets;
@@ -41,6 +42,7 @@ pub use objects::Installation;
 pub use planner::{Planner, Start};
 pub use plans::Plans;
 use report::Report;
+pub use required_objects::{find_required_objects, may_require_objects};
 pub use template_runs::{check_templates, refusal_warnings};
 
 /// Returns the report about the files. `checked` is the result of their validation, and

@@ -97,6 +97,19 @@ impl RunPlan {
         }
     }
 
+    /// Returns the claims of a task that are not in the files.
+    pub fn missing_claims<'a>(
+        &self,
+        task: &'a PlannedTask,
+        installation: &Installation,
+    ) -> Vec<&'a str> {
+        let namespace = self.namespace.as_deref();
+        let names = task.needs.claims.iter().map(String::as_str);
+        names
+            .filter(|name| installation.find("PersistentVolumeClaim", name, namespace).is_none())
+            .collect()
+    }
+
     /// Returns the ServiceAccount of a task if neither it nor its connection is in the files.
     pub fn missing_account<'a>(
         &self,
