@@ -200,12 +200,18 @@ fn a_manual_run_does_not_reach_a_sink_for_main_branches() {
     let add = ["sinks", "add", "chat", "--to", "slack", "--url", &url];
     world.fleet.ask(&[&add[..], &["--label", "tenon.dev/main-branch=true"]].concat()).expect(0);
 
-    // A run inherits the labels of its Pipeline.
-    let pipeline = "apiVersion: tekton.dev/v1\nkind: Pipeline\n\
-        metadata: {name: manual, labels: {tenon.dev/main-branch: 'true'}}\n\
-        spec: {tasks: [{name: t, taskSpec: {steps: [{name: s, image: busybox, script: 'false'}]}}]}\n";
-    let pipeline = world.fleet.tenon.file("manual.yaml", pipeline);
-    world.fleet.ask(&["run", "-f", pipeline.to_str().unwrap()]).expect(5);
+    // A run would inherit the labels of its Pipeline, so a Pipeline cannot have this one.
+    let metadata = "{name: manual, labels: {tenon.dev/main-branch: 'true'}}";
+    let spec =
+        "{tasks: [{name: t, taskSpec: {steps: [{name: s, image: busybox, script: 'false'}]}}]}";
+    let of_run = format!("{{pipelineSpec: {spec}}}");
+    for (kind, spec, code) in [("Pipeline", spec, 4), ("PipelineRun", &of_run, 5)] {
+        let text = format!(
+            "{{apiVersion: tekton.dev/v1, kind: {kind}, metadata: {metadata}, spec: {spec}}}"
+        );
+        let file = world.fleet.tenon.file("manual.yaml", &text);
+        world.fleet.ask(&["run", "-f", file.to_str().unwrap()]).expect(code);
+    }
     let shop = world.repository("shop", &[], &[]);
     world.ended(&push(&shop, "main", &build("false", ""), "Break the cart"));
 

@@ -60,12 +60,16 @@ fn an_agent_that_was_down_during_the_restore_discards_a_half_written_claim() {
 }
 
 #[test]
-fn a_claim_without_a_snapshot_is_only_lost_if_a_writer_was_interrupted() {
-    for (script, is_read_only, expected) in
-        [("echo half > f", false, "empty"), ("true", true, "complete")]
-    {
-        let mut fleet = start_with_running_task("never", script, is_read_only);
-        restore(&mut fleet, "backups");
-        assert_eq!(read_claim(&fleet), [expected]);
-    }
+fn a_claim_without_a_snapshot_is_lost_if_a_writer_was_interrupted() {
+    let mut fleet = start_with_running_task("never", "echo half > f", false);
+    restore(&mut fleet, "backups");
+    let events = fleet.run(&using_claim("cat f", false), &["-o", "json"]).stdout;
+    assert!(events.contains("infrafailed") && !events.contains("step-log"), "{events}");
+}
+
+#[test]
+fn a_claim_without_a_snapshot_stays_if_only_a_reader_was_interrupted() {
+    let mut fleet = start_with_running_task("never", "true", true);
+    restore(&mut fleet, "backups");
+    assert_eq!(read_claim(&fleet), ["complete"]);
 }
