@@ -472,6 +472,17 @@ fn a_rerun_uploads_the_same_files_as_its_run() {
 }
 
 #[test]
+fn a_tracked_file_that_has_supplied_a_secret_is_not_silently_omitted_later() {
+    let fleet = Fleet::start(1);
+    fleet.tenon.file("source/app.conf", "a-very-secret-one");
+    run_script(&fleet, "cd source; git init; git add app.conf");
+    fleet.run(LIST_SOURCE, &["-w", "source=source", "--secret", "s:k=@source/app.conf"]).expect(0);
+
+    let error = fleet.run(LIST_SOURCE, &["-w", "source=source"]).expect(2).stderr;
+    assert!(error.contains("app.conf") && error.contains("`!PATH` sends it"), "{error}");
+}
+
+#[test]
 fn the_user_decides_whether_untracked_files_with_credentials_are_uploaded() {
     let fleet = Fleet::start(1);
     fleet.tenon.file("source/app.yaml", PLACEHOLDER);

@@ -130,7 +130,7 @@ impl CleanUpload {
 fn undecided_failure(workspace: &str, files: &[PathBuf]) -> Failure {
     let names: Vec<String> = files.iter().map(|file| file.display().to_string()).collect();
     let message = format!(
-        "workspace {workspace}: these untracked files contain Secrets or credentials, and other \
+        "workspace {workspace}: these files contain Secrets or credentials, and other \
          users can download an upload: {}",
         names.join(", ")
     );

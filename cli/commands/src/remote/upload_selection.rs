@@ -218,31 +218,39 @@ impl Selector<'_> {
     }
 
     /// Returns whether a file is omitted because it supplies Secrets to runs.
-    fn has_secrets(&self, entry: &WalkEntry<'_>) -> bool {
+    fn has_secrets(&mut self, entry: &WalkEntry<'_>) -> bool {
         let path = self.source.join(entry.path);
         if self.secrets.current.iter().any(|file| file.path == path) {
             return true;
         }
-        let has_supplied = |file: &SecretFile| {
-            file.path.as_os_str() == path.as_os_str()
-                && (!file.is_manifest || defines_secrets(entry))
-        };
         let is_pipeline_file =
             is_manifest(entry) && entry.path.iter().any(|name| name == ".tekton");
-        !entry.metadata.is_dir()
-            && !self.patterns.names(entry.path)
-            && (self.secrets.earlier.iter().any(has_supplied)
+        !self.patterns.names(entry.path)
+            && ((self.has_supplied_secrets(entry) && !self.git.is_tracked(&path))
                 || (is_pipeline_file && defines_secrets(entry)))
     }
 
-    /// Returns whether a file belongs to [`Selection::undecided`]. A tracked file is a part of the source
-    /// code.
+    /// Returns whether an earlier run has taken its Secrets from a file.
+    fn has_supplied_secrets(&self, entry: &WalkEntry<'_>) -> bool {
+        let path = self.source.join(entry.path);
+        let is_same = |file: &SecretFile| {
+            file.path.as_os_str() == path.as_os_str()
+                && (!file.is_manifest || defines_secrets(entry))
+        };
+        !entry.metadata.is_dir() && self.secrets.earlier.iter().any(is_same)
+    }
+
+    /// Returns whether a file that is not omitted belongs to [`Selection::undecided`]. A tracked file is a
+    /// part of the source code, unless it has supplied Secrets.
     fn is_undecided(&mut self, entry: &WalkEntry<'_>) -> bool {
+        if self.patterns.names(entry.path) {
+            return false;
+        }
         let is_config = is_config_of_bare_repository(entry);
-        (is_config || is_manifest(entry))
-            && !self.git.is_tracked(&self.source.join(entry.path))
-            && !self.patterns.names(entry.path)
-            && if is_config { has_credentials(entry) } else { defines_secrets(entry) }
+        self.has_supplied_secrets(entry)
+            || (is_config || is_manifest(entry))
+                && !self.git.is_tracked(&self.source.join(entry.path))
+                && if is_config { has_credentials(entry) } else { defines_secrets(entry) }
     }
 }
 
