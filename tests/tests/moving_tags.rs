@@ -183,7 +183,7 @@ fn an_agent_does_not_use_its_copy_of_latest_without_an_answer_of_the_registry() 
 }
 
 #[test]
-fn an_agent_refuses_a_latest_of_unknown_origin_whose_digest_is_gone() {
+fn an_agent_refuses_a_latest_of_unknown_origin_until_its_registry_confirms_it() {
     let tenon = Tenon::containers();
     let program = tenon.file("bin/docker", AS_PODMAN);
     std::fs::set_permissions(&program, PermissionsExt::from_mode(0o755)).unwrap();
@@ -200,6 +200,9 @@ fn an_agent_refuses_a_latest_of_unknown_origin_whose_digest_is_gone() {
     registry.publish(CLEANED);
     let refused = run().expect(5).stdout;
     assert!(refused.contains("imagePullPolicy: IfNotPresent"), "{refused}");
+
+    registry.publish(BLOCKED);
+    assert_eq!(find_event(&run(), "task-end")["reason"], "infra/image-pull");
 
     // The agent asks again, so a registry that confirms the digest later also replaces the image.
     registry.publish(2);

@@ -238,7 +238,7 @@ impl ImageStore {
         Ok(if is_confirmed { Origin::Registry(pinned.clone()) } else { origin })
     }
 
-    /// Fails if the origin of a copied image is unknown, and its registry does not have its digest.
+    /// Fails if the origin of a copied image is unknown, and its registry does not confirm its digest.
     pub(crate) async fn check_origin(&self, image: &Image, pull_configs: &[Vec<u8>]) -> Result<()> {
         let source = self.find_copy_source(&image.name)?;
         let pinned = source.and_then(|source| source.unconfirmed);
@@ -248,7 +248,7 @@ impl ImageStore {
             Err(error) if matches!(error.kind, ErrorKind::NotFound | ErrorKind::Denied) => {
                 Err(Error::new(ErrorKind::NotFound, UNKNOWN_ORIGIN))
             }
-            _ => Ok(()),
+            result => result.map(drop),
         }
     }
 

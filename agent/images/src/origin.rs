@@ -8,8 +8,8 @@ use serde_json::Value;
 use crate::name::ImageName;
 use crate::short_name;
 
-/// The error for an image of [unknown origin](Origin::Unknown) whose digest its registry does not have.
-/// Registries delete the digests of replaced images, so an agent cannot use it as `latest`.
+/// The error for an image of [unknown origin](Origin::Unknown) whose digest its registry does not
+/// confirm. Registries delete the digests of replaced images, so an agent cannot use it as `latest`.
 pub const UNKNOWN_ORIGIN: &str = "the container engine has not recorded whether this image was \
     pulled, and the registry does not have its digest, so it may be outdated; if you have built or \
     loaded it, set `imagePullPolicy: IfNotPresent`, and otherwise pull it again";

@@ -37,7 +37,7 @@ impl Images {
                 Err(ImageError::Pull { cause, message: UNKNOWN_ORIGIN.to_owned() })
             }
             Err(ImageError::Pull { cause: PullCause::Image, .. }) => Ok(false),
-            Err(ImageError::Pull { message, .. }) => {
+            Err(ImageError::Pull { message, .. }) if !self.is_agent => {
                 warn_of_outdated_image(pull.sink, pull.reference, &message).await;
                 Ok(false)
             }
