@@ -144,8 +144,13 @@ impl Handle {
         let is_lent = home.is_some_and(|home| home.lender.is_some() && !home.is_separate());
         match run.files.history.files_at_start(&task_run.metadata.name, claim) {
             Some(StartFiles::Saved(snapshot)) => Ok(Some(snapshot.to_owned())),
-            Some(StartFiles::Initial) if !is_lent => Ok(initial_snapshot(&run.submission, &key)),
-            Some(StartFiles::Initial | StartFiles::Unknown) => {
+            Some(StartFiles::Initial) if is_lent => Err(not_reproducible(
+                task,
+                "its files came from the run that has started this one",
+            )
+            .hint("check out the commit, and start the outer run with `tenon run --server ''`")),
+            Some(StartFiles::Initial) => Ok(initial_snapshot(&run.submission, &key)),
+            Some(StartFiles::Unknown) => {
                 let why = format!("no snapshot has the files of claim {claim} from its start");
                 Err(not_reproducible(task, &why).hint(
                     "enable snapshots with the annotation tenon.dev/workspace-snapshots: task-end, \

@@ -78,7 +78,9 @@ pub(super) fn select_task<'a>(
             } else {
                 format!("run {run} has not started a task {wanted:?} with steps")
             };
-            let hint = if all.is_empty() {
+            let hint = if all.is_empty()
+                || wanted.is_empty() && objects.iter().any(|it| matches!(it, Object::CustomRun(_)))
+            {
                 format!("`tenon runs explain {run}` shows why the run has ended")
             } else {
                 suggest(all.iter().map(Candidate::name))
