@@ -184,7 +184,7 @@ impl Client {
         let began = Instant::now();
         let mut last_error = None;
         loop {
-            let (node, until) = self.begin_attempt(began, last_error).await?;
+            let (node, until) = self.begin_attempt(began, &mut last_error).await?;
             let mut request = self.options().access.create_request(message.clone());
             request.set_timeout(until.saturating_duration_since(Instant::now()));
             let status = match timeout_at(until, send(node.channel.clone(), request)).await {
@@ -195,6 +195,16 @@ impl Client {
                 Ok(Err(status)) => status,
                 Err(_) => Status::new(Code::Unavailable, "it does not respond in time"),
             };
+            // The deadline may have left this attempt almost no time, so an earlier error says more.
+            if repeat != Repeat::IfRefused
+                && began.elapsed() >= self.options().deadline
+                && let Some(earlier) = last_error.take()
+            {
+                let error = Error::of_status(&node.url, &status);
+                return Err(
+                    self.timeout_error(began, if error.is_passing() { earlier } else { error })
+                );
+            }
             match self.after_failed_attempt(&node, &status, repeat) {
                 ControlFlow::Continue(error) => last_error = Some(error),
                 ControlFlow::Break(error) => return Err(error),
@@ -206,12 +216,12 @@ impl Client {
     async fn begin_attempt(
         &self,
         began: Instant,
-        last_error: Option<Error>,
+        last_error: &mut Option<Error>,
     ) -> Result<(Node, Instant)> {
         let connected = self.connect_node(began).await;
         let node = connected.map_err(|error| match error {
             Error::Unverified { .. } | Error::NoGrpc { .. } => error,
-            _ => self.timeout_error(began, last_error.unwrap_or(error)),
+            _ => self.timeout_error(began, last_error.take().unwrap_or(error)),
         })?;
         let deadline = began + self.options().deadline;
         Ok((node, deadline.min(Instant::now() + self.options().attempt)))

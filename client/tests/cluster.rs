@@ -411,6 +411,22 @@ async fn a_cluster_that_can_do_nothing_is_an_error_within_the_deadline() {
 }
 
 #[tokio::test]
+async fn an_attempt_that_the_deadline_ends_does_not_hide_the_earlier_response() {
+    let mut servers = JoinSet::new();
+    let cluster = cluster(1, 1, &mut servers).await;
+    cluster.lock().unwrap().mood = Mood::NoQuorum;
+    let on_notice = {
+        let cluster = Arc::clone(&cluster);
+        Arc::new(move |_| cluster.lock().unwrap().mood = Mood::Silent)
+    };
+    let deadline = Duration::from_secs(4);
+    let options =
+        Options { on_notice, deadline, attempt: deadline, patience: deadline, ..patient() };
+    let error = Client::new(&urls(&cluster), options).unwrap().get_run(get("x")).await.unwrap_err();
+    assert!(error.to_string().contains("no-quorum"), "{error}");
+}
+
+#[tokio::test]
 async fn the_user_hears_once_of_trouble_and_once_of_its_end() {
     let mut servers = JoinSet::new();
     let cluster = cluster(1, 1, &mut servers).await;

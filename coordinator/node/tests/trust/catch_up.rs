@@ -7,7 +7,8 @@ use super::*;
 /// Returns the error code with which one coordinator refuses a token, or `None` if it accepts it.
 async fn refusal(url: &str, token: &str) -> Option<String> {
     let access = Access::of_user(Some(token), None).unwrap();
-    let options = Options { access, deadline: Duration::from_secs(3), ..Options::default() };
+    // A coordinator needs two seconds to find out that it cannot catch up.
+    let options = Options { access, deadline: Duration::from_secs(6), ..Options::default() };
     match Client::new(&[url], options).unwrap().who_am_i(Default::default()).await.err()? {
         tenon_client::Error::Deadline { last, .. } => Some(code(&last)),
         error => Some(code(&error)),
