@@ -472,6 +472,23 @@ fn a_rerun_uploads_the_same_files_as_its_run() {
 }
 
 #[test]
+fn a_file_that_has_supplied_a_secret_is_omitted_after_its_directory_is_renamed() {
+    let fleet = Fleet::start(1);
+    fleet.tenon.file("old/main.c", "");
+    fleet.tenon.file("old/sent.txt", "a-very-secret-one");
+    fleet.tenon.file("old/stored.txt", "another-secret-one");
+    fleet.run(LIST_SOURCE, &["-w", "source=old", "--secret", "s:k=@old/sent.txt"]).expect(0);
+    fleet.ask(&["secrets", "set", "deploy:token", "--from-file", "old/stored.txt"]).expect(0);
+
+    run_script(&fleet, "mv old new");
+    fleet.ask(&["runs", "rerun", "latest", "-w", "source=new"]).expect(0);
+    fleet.ask(&["runs", "wait"]).expect(0);
+
+    let list = list_upload(&fleet);
+    assert!(list.contains("main.c") && !list.contains(".txt"), "{list}");
+}
+
+#[test]
 fn a_tracked_file_that_has_supplied_a_secret_is_not_silently_omitted_later() {
     let fleet = Fleet::start(1);
     fleet.tenon.file("source/app.conf", "a-very-secret-one");

@@ -243,7 +243,9 @@ fn execute(coordinators: &CoordinatorCommands) -> Result<Exit, Failure> {
         Command::ServiceAccounts(args) => {
             service_accounts::execute(&args.command, server).map_err(Failure::wrapped)
         }
-        Command::Secrets(args) => secrets::secrets(&args.command, server).map_err(Failure::wrapped),
+        Command::Secrets(args) => {
+            secrets::secrets(&args.command, server, &state_dir).map_err(Failure::wrapped)
+        }
         Command::Schedules(args) => schedules::schedules(&args.command, server),
         Command::Login(args) => login::login(&args, server, cli.ca.as_deref()),
         Command::Logout(args) => login::logout(&args, server, cli.ca.as_deref()),

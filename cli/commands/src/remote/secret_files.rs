@@ -1,20 +1,21 @@
-//! Remembers which files have supplied Secrets to runs, so that later uploads omit them too.
+//! Remembers which files have supplied Secrets, so that later uploads omit them too.
 //!
 //! A cluster does not store these paths, so a rerun could not find them otherwise.
 
 use std::ffi::OsStr;
-use std::fs::{DirBuilder, File};
+use std::fs::{DirBuilder, File, Metadata};
 use std::io::{self, ErrorKind, Read as _};
 use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
 
 use crate::codes;
 use crate::exit::{Exit, Failure};
 use crate::input::secrets::{files_of_location, is_secret_flag};
 
 /// The list in the state directory, newest first. Each entry has `m` for a manifest or `v` for a
-/// value, a path and a null byte.
+/// value, an inode number, a colon, a time of creation, a path and a null byte.
 const LIST_FILE: &str = "secret-files";
 const MAX_FILES: usize = 1000;
 const MAX_LIST_BYTES: u64 = 8 << 20;
@@ -24,8 +25,52 @@ const MAX_LIST_BYTES: u64 = 8 << 20;
 pub struct SecretFile {
     /// The absolute path, without links.
     pub path: PathBuf,
-    /// Whether the file has defined a Secret. Otherwise, `--secret` has read a value from it.
+    /// Whether the file has defined a Secret. Otherwise, it contains the value of a key.
     pub is_manifest: bool,
+    identity: FileIdentity,
+}
+
+impl SecretFile {
+    /// Returns `None` unless the path leads to a regular file.
+    fn find(path: &Path, is_manifest: bool) -> Option<SecretFile> {
+        let path = path.canonicalize().ok()?;
+        let metadata = path.metadata().ok().filter(Metadata::is_file)?;
+        Some(SecretFile { path, is_manifest, identity: FileIdentity::of(&metadata) })
+    }
+
+    /// Returns whether a file is this one, even after a rename, or has replaced it.
+    pub fn matches(&self, path: &Path, metadata: &Metadata) -> bool {
+        self.path.as_os_str() == path.as_os_str()
+            || (self.identity.inode == metadata.ino()
+                && self.identity == FileIdentity::of(metadata))
+    }
+
+    fn parse(entry: &[u8]) -> Option<SecretFile> {
+        let (kind, rest) = entry.split_first()?;
+        let (identity, path) = rest.split_at(rest.iter().position(|byte| *byte == b'/')?);
+        let (inode, created) = str::from_utf8(identity).ok()?.split_once(':')?;
+        Some(SecretFile {
+            path: OsStr::from_bytes(path).into(),
+            is_manifest: *kind == b'm',
+            identity: FileIdentity { inode: inode.parse().ok()?, created: created.parse().ok()? },
+        })
+    }
+}
+
+/// Identifies a file under any name. The inode alone is not enough, because new files reuse it.
+#[derive(Clone, PartialEq, Eq)]
+struct FileIdentity {
+    inode: u64,
+    /// In nanoseconds. If the file system does not record it, this is the time of the last change.
+    created: u128,
+}
+
+impl FileIdentity {
+    fn of(metadata: &Metadata) -> FileIdentity {
+        let time = metadata.created().or_else(|_| metadata.modified()).unwrap_or(UNIX_EPOCH);
+        let created = time.duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos();
+        FileIdentity { inode: metadata.ino(), created }
+    }
 }
 
 /// The files from which runs take their Secrets.
@@ -33,7 +78,7 @@ pub struct SecretFile {
 pub struct SecretFiles {
     /// The files of the run that is being started.
     pub current: Vec<SecretFile>,
-    /// The files of earlier runs.
+    /// The files of earlier runs, and of `tenon secrets set`.
     pub earlier: Vec<SecretFile>,
 }
 
@@ -48,9 +93,7 @@ impl SecretFiles {
         for location in locations {
             let is_manifest = !is_secret_flag(&location);
             let files = files_of_location(&location);
-            let paths = files.iter().filter_map(|file| file.canonicalize().ok());
-            let paths = paths.filter(|path| path.is_file());
-            current.extend(paths.map(|path| SecretFile { path, is_manifest }));
+            current.extend(files.iter().filter_map(|path| SecretFile::find(path, is_manifest)));
         }
         let list = state_dir.join(LIST_FILE);
         let failure = |error: io::Error| {
@@ -76,17 +119,17 @@ impl SecretFiles {
         };
         Ok(SecretFiles { current, earlier })
     }
+
+    /// Records a file whose content the cluster has stored as a Secret.
+    pub fn add_stored_value(state_dir: &Path, path: &Path) -> io::Result<()> {
+        SecretFile::find(path, false).map_or(Ok(()), |file| record(state_dir, &[file]))
+    }
 }
 
 fn read_list(file: &File) -> io::Result<Vec<SecretFile>> {
     let mut bytes = Vec::new();
     file.take(MAX_LIST_BYTES).read_to_end(&mut bytes)?;
-    let entries = bytes.split(|byte| *byte == 0).filter_map(<[u8]>::split_first);
-    let files = entries.map(|(kind, path)| SecretFile {
-        path: OsStr::from_bytes(path).into(),
-        is_manifest: *kind == b'm',
-    });
-    Ok(files.collect())
+    Ok(bytes.split(|byte| *byte == 0).filter_map(SecretFile::parse).collect())
 }
 
 /// Moves `files` to the start of the list.
@@ -100,7 +143,9 @@ fn record(state_dir: &Path, files: &[SecretFile]) -> io::Result<()> {
     earlier.retain(|file| !files.contains(file));
     let mut bytes = Vec::new();
     for file in files.iter().chain(&earlier).take(MAX_FILES) {
-        bytes.push(if file.is_manifest { b'm' } else { b'v' });
+        let kind = if file.is_manifest { 'm' } else { 'v' };
+        let FileIdentity { inode, created } = file.identity;
+        bytes.extend_from_slice(format!("{kind}{inode}:{created}").as_bytes());
         bytes.extend_from_slice(file.path.as_os_str().as_bytes());
         bytes.push(0);
     }

@@ -220,7 +220,7 @@ impl Selector<'_> {
     /// Returns whether a file is omitted because it supplies Secrets to runs.
     fn has_secrets(&mut self, entry: &WalkEntry<'_>) -> bool {
         let path = self.source.join(entry.path);
-        if self.secrets.current.iter().any(|file| file.path == path) {
+        if self.secrets.current.iter().any(|file| file.matches(&path, entry.metadata)) {
             return true;
         }
         let is_pipeline_file =
@@ -230,12 +230,11 @@ impl Selector<'_> {
                 || (is_pipeline_file && defines_secrets(entry)))
     }
 
-    /// Returns whether an earlier run has taken its Secrets from a file.
+    /// Returns whether an earlier command has taken Secrets from a file.
     fn has_supplied_secrets(&self, entry: &WalkEntry<'_>) -> bool {
         let path = self.source.join(entry.path);
         let is_same = |file: &SecretFile| {
-            file.path.as_os_str() == path.as_os_str()
-                && (!file.is_manifest || defines_secrets(entry))
+            file.matches(&path, entry.metadata) && (!file.is_manifest || defines_secrets(entry))
         };
         !entry.metadata.is_dir() && self.secrets.earlier.iter().any(is_same)
     }

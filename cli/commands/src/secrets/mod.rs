@@ -2,6 +2,8 @@
 
 mod value;
 
+use std::path::Path;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use tenon_client::Client;
@@ -18,17 +20,21 @@ use crate::args::{
 use crate::exit::{Exit, Failure};
 use crate::inspect::{format_table, print_output};
 use crate::remote::{
-    NameKind, Purpose, Remote, needs_cluster, resolve_name, warn_about_unused_namespace,
-    with_cluster,
+    NameKind, Purpose, Remote, SecretFiles, needs_cluster, resolve_name,
+    warn_about_unused_namespace, with_cluster,
 };
 use crate::reviews::format_time_ago;
 use crate::{codes, terminal};
 
 /// Executes a subcommand of `tenon secrets`.
-pub fn secrets(command: &SecretsCommand, server: Option<&str>) -> Result<Exit, Failure> {
+pub fn secrets(
+    command: &SecretsCommand,
+    server: Option<&str>,
+    state_dir: &Path,
+) -> Result<Exit, Failure> {
     let server = server.ok_or_else(|| needs_cluster("secrets"))?;
     match command {
-        SecretsCommand::Set(args) => set_secret(args, server)?,
+        SecretsCommand::Set(args) => set_secret(args, server, state_dir)?,
         SecretsCommand::Limit(args) => limit_secret(args, server)?,
         SecretsCommand::List(args) => list_secrets(args, server)?,
         SecretsCommand::Remove(args) => remove_secret(args, server)?,
@@ -36,7 +42,7 @@ pub fn secrets(command: &SecretsCommand, server: Option<&str>) -> Result<Exit, F
     Ok(Exit::Success)
 }
 
-fn set_secret(args: &SecretsSetArgs, server: &str) -> Result<(), Failure> {
+fn set_secret(args: &SecretsSetArgs, server: &str, state_dir: &Path) -> Result<(), Failure> {
     if args.secret.contains('=') || !args.misplaced.is_empty() {
         let message = "the value of a Secret must not be an argument, because other users of this \
                        machine can read command lines";
@@ -64,6 +70,15 @@ fn set_secret(args: &SecretsSetArgs, server: &str) -> Result<(), Failure> {
     let limits = to_limits(&args.limits).filter(|_| !request.value_base64.is_empty());
     let command = format!("tenon secrets set {name}:{key}");
     let secret = store(server, request, limits, "Secret", &command)?;
+    if let Some(file) = &args.from_file
+        && let Err(error) = SecretFiles::add_stored_value(state_dir, file)
+    {
+        terminal::wrapped_note(&format!(
+            "warning: cannot record the file in {}, so uploads can contain it: {error}; \
+             delete the file, or list it in .tenonignore",
+            state_dir.display()
+        ));
+    }
     print_output(args.output, &secret, || match &*secret.repository {
         "" => format!("stored {name}:{key} for the namespace {}\n", secret.namespace),
         repository => format!("stored {name}:{key} for the repository {repository}\n"),
