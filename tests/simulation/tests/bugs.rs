@@ -11,11 +11,14 @@ const SEEDS: u64 = 1000;
 /// Returns the seed with which the search begins. An outdated value only makes the test slower.
 fn last_successful_seed(bug: Bug) -> u64 {
     match bug {
+        Bug::AcknowledgeEarly | Bug::ForgetVote | Bug::ShowBeforeCommit => 4,
         Bug::OldSnapshot => 7,
+        Bug::ReplaceWithoutLease => 12,
         Bug::ShareCacheScope => 15,
-        Bug::TrustKillResponse => 17,
-        Bug::StaleWorkspace => 46,
+        Bug::CacheFailedTask => 48,
         Bug::TrustWallClock => 74,
+        Bug::TrustKillResponse => 144,
+        Bug::StaleWorkspace => 147,
         _ => 0,
     }
 }
