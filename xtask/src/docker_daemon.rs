@@ -90,6 +90,9 @@ fn is_running() -> bool {
 /// in the target directory.
 fn start(options: &[&str]) -> Result<DockerDaemon> {
     let mut dockerd = root_command("dockerd", options);
+    // The daemon starts its own program again for each container. With Go's default, garbage
+    // collection takes a quarter of that time.
+    dockerd.env("GOGC", "400");
     dockerd.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
     let mut child = dockerd.spawn().map_err(|error| format!("cannot run dockerd: {error}"))?;
     let (sender, receiver) = mpsc::channel();
