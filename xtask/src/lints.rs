@@ -19,8 +19,11 @@ pub fn check(crates: &[&Crate]) -> Result {
     let has_colors = std::io::stdout().is_terminal();
     let format = if has_colors { "json-diagnostic-rendered-ansi" } else { "json" };
     let names: Vec<&str> = crates.iter().map(|selected| selected.name.as_str()).collect();
+    // If clippy is the compiler, the build of the tests reports its warnings, also from the cache.
+    let is_compiler = std::env::var("RUSTC_WORKSPACE_WRAPPER").as_deref() == Ok("clippy-driver");
+    let subcommand = if is_compiler { "build" } else { "clippy" };
     let mut clippy = cargo_for(
-        &["clippy", "--bins", "--tests", "--examples", "--message-format", format],
+        &[subcommand, "--bins", "--tests", "--examples", "--message-format", format],
         &names,
     );
     // `--all-targets` would check a library twice even if it has no tests.
@@ -28,8 +31,10 @@ pub fn check(crates: &[&Crate]) -> Result {
     clippy.args(targets.any(|target| target.kind == "lib").then_some("--lib"));
     let system_programs = crates.iter().flat_map(|selected| selected.system_programs());
     clippy.args(system_programs.flat_map(|name| ["--test", name]));
-    // Clippy creates no programs, so the build script of tenon-task need not compile the entrypoint.
-    clippy.env("TENON_ENTRYPOINT", "/dev/null");
+    if !is_compiler {
+        // No program is created, so the build script of tenon-task need not compile the entrypoint.
+        clippy.env("TENON_ENTRYPOINT", "/dev/null");
+    }
 
     let mut progress = Progress::new(crates);
     let start = Instant::now();

@@ -121,7 +121,7 @@ pub fn fix() -> Result {
 
 /// Creates the command that compares `docs/reference/limits.md` with the constants in the code.
 fn test_limits_page() -> Command {
-    cargo(&["test", "--locked", "--quiet", "--package", "tenon-limits-page"])
+    features::cargo_for(&["test", "--quiet"], &["tenon-limits-page"])
 }
 
 /// Returns an error if a file of these crates is not formatted correctly.
