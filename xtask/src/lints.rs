@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io::IsTerminal as _;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
@@ -16,31 +17,11 @@ const DEPENDENCY_INTERVAL: Duration = Duration::from_secs(30);
 /// Checks these crates with clippy, including their tests and examples. Returns an error if there
 /// are warnings.
 pub fn check(crates: &[&Crate]) -> Result {
-    let has_colors = std::io::stdout().is_terminal();
-    let format = if has_colors { "json-diagnostic-rendered-ansi" } else { "json" };
-    let names: Vec<&str> = crates.iter().map(|selected| selected.name.as_str()).collect();
-    // If clippy is the compiler, the build of the tests reports its warnings, also from the cache.
-    let is_compiler = std::env::var("RUSTC_WORKSPACE_WRAPPER").as_deref() == Ok("clippy-driver");
-    let subcommand = if is_compiler { "build" } else { "clippy" };
-    let mut clippy = cargo_for(
-        &[subcommand, "--bins", "--tests", "--examples", "--message-format", format],
-        &names,
-    );
-    // `--all-targets` would check a library twice even if it has no tests.
-    let mut targets = crates.iter().flat_map(|selected| &selected.targets);
-    clippy.args(targets.any(|target| target.kind == "lib").then_some("--lib"));
-    let system_programs = crates.iter().flat_map(|selected| selected.system_programs());
-    clippy.args(system_programs.flat_map(|name| ["--test", name]));
-    if !is_compiler {
-        // No program is created, so the build script of tenon-task need not compile the entrypoint.
-        clippy.env("TENON_ENTRYPOINT", "/dev/null");
-    }
-
     let mut progress = Progress::new(crates);
     let start = Instant::now();
     let mut last_output = start;
     let mut compiled_dependencies = 0;
-    let succeeded = read_lines(clippy, |line| {
+    let mut handle_line = |line: &str| {
         let Some(event) = progress.process_line(line) else { return };
         let seconds = start.elapsed().as_secs_f64();
         match event {
@@ -58,13 +39,52 @@ pub fn check(crates: &[&Crate]) -> Result {
             }
         }
         last_output = Instant::now();
-    })?;
+    };
+    let mut succeeded = true;
+    for targets in select_targets(crates) {
+        succeeded = succeeded && read_lines(create_command(crates, &targets), &mut handle_line)?;
+    }
 
     if !progress.rejected.is_empty() {
         let names: Vec<&str> = progress.rejected.into_iter().collect();
         return Err(format!("clippy found problems in {}", names.join(", ")));
     }
-    if succeeded { Ok(()) } else { Err("clippy failed; see the messages above".to_owned()) }
+    if !succeeded {
+        return Err("clippy failed; see the messages above".to_owned());
+    }
+    let mut unchecked = progress.pending.values().flatten();
+    match unchecked.next() {
+        Some((name, kind, _)) => Err(format!("clippy has not checked the {kind} target {name}")),
+        None => Ok(()),
+    }
+}
+
+/// Returns the options that select the targets, for each run of clippy. Cargo ignores `--test` next
+/// to `--tests`, so the programs with system tests need a second run.
+fn select_targets<'a>(crates: &[&'a Crate]) -> Vec<Vec<&'a str>> {
+    // `--all-targets` would check a library twice even if it has no tests.
+    let mut default_targets = vec!["--bins", "--tests", "--examples"];
+    let mut targets = crates.iter().flat_map(|selected| &selected.targets);
+    default_targets.extend(targets.any(|target| target.kind == "lib").then_some("--lib"));
+    let system_programs = crates.iter().flat_map(|selected| selected.system_programs());
+    let system_targets: Vec<&str> = system_programs.flat_map(|name| ["--test", name]).collect();
+    [default_targets, system_targets].into_iter().filter(|options| !options.is_empty()).collect()
+}
+
+fn create_command(crates: &[&Crate], targets: &[&str]) -> Command {
+    let has_colors = std::io::stdout().is_terminal();
+    let format = if has_colors { "json-diagnostic-rendered-ansi" } else { "json" };
+    let names: Vec<&str> = crates.iter().map(|selected| selected.name.as_str()).collect();
+    // If clippy is the compiler, the build of the tests reports its warnings, also from the cache.
+    let is_compiler = std::env::var("RUSTC_WORKSPACE_WRAPPER").as_deref() == Ok("clippy-driver");
+    let subcommand = if is_compiler { "build" } else { "clippy" };
+    let mut clippy = cargo_for(&[subcommand, "--message-format", format], &names);
+    clippy.args(targets);
+    if !is_compiler {
+        // No program is created, so the build script of tenon-task need not compile the entrypoint.
+        clippy.env("TENON_ENTRYPOINT", "/dev/null");
+    }
+    clippy
 }
 
 /// A part of clippy's output that is shown to the user.

@@ -102,8 +102,11 @@ fn list_names(crates: &[&Crate]) -> String {
 /// Formats the code, applies the suggestions of clippy, and updates the generated files in `docs/`.
 pub fn fix() -> Result {
     run(cargo(&["fmt", "--all"]))?;
-    let clippy = ["clippy", "--workspace", "--all-targets", "--test", "*", "--fix"];
-    run(cargo(&[&clippy[..], &["--allow-dirty", "--allow-staged"]].concat()))?;
+    let clippy = ["clippy", "--workspace", "--fix", "--allow-dirty", "--allow-staged"];
+    // `--all-targets` leaves out the programs with system tests, even next to `--test`.
+    for targets in [&["--all-targets"][..], &["--test", "*"]] {
+        run(cargo(&[&clippy[..], targets].concat()))?;
+    }
     let mut limits_page = test_limits_page();
     limits_page.env("TENON_REWRITE", "1");
     run(limits_page)?;
