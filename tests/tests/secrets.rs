@@ -489,6 +489,20 @@ fn a_file_that_has_supplied_a_secret_is_omitted_after_its_directory_is_renamed()
 }
 
 #[test]
+fn a_secret_is_not_stored_if_its_file_cannot_be_recorded() {
+    let fleet = Fleet::start(1);
+    fleet.tenon.file("token.txt", "a-very-secret-one");
+    std::fs::create_dir_all(fleet.tenon.state_dir().join("secret-files")).unwrap();
+
+    let refused = fleet.ask(&["secrets", "set", "deploy:token", "--from-file", "token.txt"]);
+
+    let error = refused.expect(3).stderr;
+    assert!(error.contains("--state-dir"), "{error}");
+    let stored = fleet.ask(&["secrets", "list", "-o", "json"]).expect(0).stdout;
+    assert!(!stored.contains("deploy"), "{stored}");
+}
+
+#[test]
 fn a_tracked_file_that_has_supplied_a_secret_is_not_silently_omitted_later() {
     let fleet = Fleet::start(1);
     fleet.tenon.file("source/app.conf", "a-very-secret-one");

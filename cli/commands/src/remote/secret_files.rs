@@ -96,15 +96,7 @@ impl SecretFiles {
             current.extend(files.iter().filter_map(|path| SecretFile::find(path, is_manifest)));
         }
         let list = state_dir.join(LIST_FILE);
-        let failure = |error: io::Error| {
-            let message = format!(
-                "cannot use {}, which lists the files that uploads must omit: {error}",
-                list.display()
-            );
-            Failure::new(Exit::Environment, message)
-                .code(codes::UPLOAD_FILES)
-                .hint("name a writable directory with --state-dir")
-        };
+        let failure = |error| list_failure(state_dir, &error);
         // Without the list, an upload still recognises a manifest by its content.
         if !current.is_empty()
             && let Err(error) = record(state_dir, &current)
@@ -120,10 +112,21 @@ impl SecretFiles {
         Ok(SecretFiles { current, earlier })
     }
 
-    /// Records a file whose content the cluster has stored as a Secret.
-    pub fn add_stored_value(state_dir: &Path, path: &Path) -> io::Result<()> {
-        SecretFile::find(path, false).map_or(Ok(()), |file| record(state_dir, &[file]))
+    /// Records a file that contains the value of a Secret, so that later uploads omit it.
+    pub fn add_value_file(state_dir: &Path, path: &Path) -> Result<(), Failure> {
+        let Some(file) = SecretFile::find(path, false) else { return Ok(()) };
+        record(state_dir, &[file]).map_err(|error| list_failure(state_dir, &error))
     }
+}
+
+fn list_failure(state_dir: &Path, error: &io::Error) -> Failure {
+    let message = format!(
+        "cannot use {}, which lists the files that uploads must omit: {error}",
+        state_dir.join(LIST_FILE).display()
+    );
+    Failure::new(Exit::Environment, message)
+        .code(codes::UPLOAD_FILES)
+        .hint("name a writable directory with --state-dir")
 }
 
 fn read_list(file: &File) -> io::Result<Vec<SecretFile>> {

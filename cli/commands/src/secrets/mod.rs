@@ -66,19 +66,13 @@ fn set_secret(args: &SecretsSetArgs, server: &str, state_dir: &Path) -> Result<(
         value: String::new(),
         value_base64: STANDARD.encode(value::read_value(args)?),
     };
+    if let Some(file) = &args.from_file {
+        SecretFiles::add_value_file(state_dir, file)?;
+    }
     // The cluster refuses an empty value, so the limits must not change in that case.
     let limits = to_limits(&args.limits).filter(|_| !request.value_base64.is_empty());
     let command = format!("tenon secrets set {name}:{key}");
     let secret = store(server, request, limits, "Secret", &command)?;
-    if let Some(file) = &args.from_file
-        && let Err(error) = SecretFiles::add_stored_value(state_dir, file)
-    {
-        terminal::wrapped_note(&format!(
-            "warning: cannot record the file in {}, so uploads can contain it: {error}; \
-             delete the file, or list it in .tenonignore",
-            state_dir.display()
-        ));
-    }
     print_output(args.output, &secret, || match &*secret.repository {
         "" => format!("stored {name}:{key} for the namespace {}\n", secret.namespace),
         repository => format!("stored {name}:{key} for the repository {repository}\n"),
