@@ -59,8 +59,8 @@ pub fn check(crates: &[&Crate]) -> Result {
     }
 }
 
-/// Returns the options that select the targets, for each run of clippy. Cargo ignores `--test` next
-/// to `--tests`, so the programs with system tests need a second run.
+/// Returns one list of target options for each run of clippy. System tests need a separate run,
+/// because cargo ignores `--test NAME` if `--tests` is also given.
 fn select_targets<'a>(crates: &[&'a Crate]) -> Vec<Vec<&'a str>> {
     // `--all-targets` would check a library twice even if it has no tests.
     let mut default_targets = vec!["--bins", "--tests", "--examples"];
@@ -75,7 +75,7 @@ fn create_command(crates: &[&Crate], targets: &[&str]) -> Command {
     let has_colors = std::io::stdout().is_terminal();
     let format = if has_colors { "json-diagnostic-rendered-ansi" } else { "json" };
     let names: Vec<&str> = crates.iter().map(|selected| selected.name.as_str()).collect();
-    // If clippy is the compiler, the build of the tests reports its warnings, also from the cache.
+    // CI compiles with clippy-driver. `cargo build` then reports the lints, even for cached crates.
     let is_compiler = std::env::var("RUSTC_WORKSPACE_WRAPPER").as_deref() == Ok("clippy-driver");
     let subcommand = if is_compiler { "build" } else { "clippy" };
     let mut clippy = cargo_for(&[subcommand, "--message-format", format], &names);

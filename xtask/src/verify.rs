@@ -103,7 +103,7 @@ fn list_names(crates: &[&Crate]) -> String {
 pub fn fix() -> Result {
     run(cargo(&["fmt", "--all"]))?;
     let clippy = ["clippy", "--workspace", "--fix", "--allow-dirty", "--allow-staged"];
-    // `--all-targets` leaves out the programs with system tests, even next to `--test`.
+    // System tests need a separate run, because cargo ignores `--test` with `--all-targets`.
     for targets in [&["--all-targets"][..], &["--test", "*"]] {
         run(cargo(&[&clippy[..], targets].concat()))?;
     }

@@ -1,4 +1,4 @@
-//! Remembers which files have supplied Secrets, so that later uploads omit them too.
+//! Records the local files from which Tenon has read Secrets, so that later uploads omit them.
 //!
 //! A cluster does not store these paths, so a rerun could not find them otherwise.
 
@@ -14,31 +14,32 @@ use crate::codes;
 use crate::exit::{Exit, Failure};
 use crate::input::secrets::{files_of_location, is_secret_flag};
 
-/// The list in the state directory, newest first. Each entry has `m` for a manifest or `v` for a
-/// value, an inode number, a colon, a time of creation, a path and a null byte.
+/// The file in the state directory that lists the files with Secrets, newest first. Each entry has
+/// the form `m1234:5678/path`, and ends with a null byte. The letter is `m` for a manifest or `v`
+/// for a value, and the numbers are the [`FileIdentity`].
 const LIST_FILE: &str = "secret-files";
 const MAX_FILES: usize = 1000;
 const MAX_LIST_BYTES: u64 = 8 << 20;
 
-/// A file that has supplied a Secret.
+/// A file from which Tenon has read a Secret.
 #[derive(Clone, PartialEq, Eq)]
 pub struct SecretFile {
     /// The absolute path, without links.
     pub path: PathBuf,
-    /// Whether the file has defined a Secret. Otherwise, it contains the value of a key.
+    /// True for a YAML or JSON manifest of a Secret, and false for a file with only a raw value.
     pub is_manifest: bool,
     identity: FileIdentity,
 }
 
 impl SecretFile {
-    /// Returns `None` unless the path leads to a regular file.
+    /// Looks up the file at `path`. Returns `None` if it is missing or not a regular file.
     fn find(path: &Path, is_manifest: bool) -> Option<SecretFile> {
         let path = path.canonicalize().ok()?;
         let metadata = path.metadata().ok().filter(Metadata::is_file)?;
         Some(SecretFile { path, is_manifest, identity: FileIdentity::of(&metadata) })
     }
 
-    /// Returns whether a file is this one, even after a rename, or has replaced it.
+    /// Returns whether a file has the recorded path, or is the recorded file under another name.
     pub fn matches(&self, path: &Path, metadata: &Metadata) -> bool {
         self.path.as_os_str() == path.as_os_str()
             || (self.identity.inode == metadata.ino()
@@ -57,11 +58,12 @@ impl SecretFile {
     }
 }
 
-/// Identifies a file under any name. The inode alone is not enough, because new files reuse it.
+/// Identifies a file even after it is renamed. It includes the creation time, because a new file
+/// can get the inode number of a deleted one.
 #[derive(Clone, PartialEq, Eq)]
 struct FileIdentity {
     inode: u64,
-    /// In nanoseconds. If the file system does not record it, this is the time of the last change.
+    /// The creation time in nanoseconds, or the modification time if the file system has none.
     created: u128,
 }
 
@@ -78,7 +80,7 @@ impl FileIdentity {
 pub struct SecretFiles {
     /// The files of the run that is being started.
     pub current: Vec<SecretFile>,
-    /// The files of earlier runs, and of `tenon secrets set`.
+    /// The files from which earlier runs or `tenon secrets set` have read Secrets.
     pub earlier: Vec<SecretFile>,
 }
 

@@ -230,7 +230,7 @@ impl Selector<'_> {
                 || (is_pipeline_file && defines_secrets(entry)))
     }
 
-    /// Returns whether an earlier command has taken Secrets from a file.
+    /// Returns whether an earlier run or `tenon secrets set` has read a Secret from this file.
     fn has_supplied_secrets(&self, entry: &WalkEntry<'_>) -> bool {
         let path = self.source.join(entry.path);
         let is_same = |file: &SecretFile| {
