@@ -238,3 +238,15 @@ fn files_only_become_world_writable_if_the_users_of_later_tasks_need_it() {
         }
     }
 }
+
+#[test]
+fn a_copy_of_any_repository_in_a_claim_is_unmodified_for_git() {
+    let script = "git init -q app; cd app; touch -d @1000 file; git add file
+        cp -a . ../copy; cd ../copy; git diff-files --exit-code";
+    let copy = json!({"image": "git", "workingDir": "/workspace/source", "script": script});
+    let run = json!({
+        "apiVersion": "tekton.dev/v1", "kind": "TaskRun", "metadata": {"name": "copy"},
+        "spec": {"taskSpec": {"workspaces": [{"name": "source"}], "steps": [copy]}},
+    });
+    Tenon::host().run(&run.to_string(), &["-w", "source=claim"]).expect(0);
+}

@@ -103,6 +103,8 @@ pub(super) async fn init_clone(dir: &Path, url: &str, format: ObjectFormat) -> R
         std::fs::create_dir_all(dir.join(name))
             .map_err(|error| Error::new(codes::STEP_FILE, format!("{name}: {error}")))?;
     }
+    // Tasks get copies of the clone, whose files have other inodes and owners than the index records.
+    configure(dir, "core", &[("checkStat", "minimal"), ("trustctime", "false")]).await?;
     let branches = "+refs/heads/*:refs/remotes/origin/*";
     configure(dir, "remote.origin", &[("url", url), ("fetch", branches)]).await
 }

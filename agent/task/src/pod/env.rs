@@ -5,8 +5,8 @@
 
 use tenon_proto::agent::v1::AttemptId;
 use tenon_tekton::budget::{Budget, Exceeded};
-use tenon_tekton::k8s::{EnvFromSource, EnvVar, KeySelector, ResourceRequirements};
-use tenon_tekton::pod::Pod;
+use tenon_tekton::k8s::{EnvFromSource, EnvVar, KeySelector, ResourceRequirements, Volume};
+use tenon_tekton::pod::{DIRECTORY_DRIVER, Pod};
 
 use super::container_names::container_name;
 use super::expand::expand;
@@ -14,6 +14,17 @@ use super::materials::{ConfigMapValues, SecretValues};
 use super::{BuildError, Env, Materials, PodRefusal, quantity};
 use super::{MachineContext, RECORD_DIR, VisibleFiles};
 use crate::record::MASK_FILE;
+
+/// With these settings, Git's index stays valid in a copy of a repository, in which the files have
+/// other inodes and owners. Unlike `GIT_CONFIG_COUNT`, which steps often set themselves, their variable
+/// works with all versions of Git.
+const GIT_INDEX_SETTINGS: &str = "'core.checkStat=minimal' 'core.trustctime=false'";
+
+/// Returns whether a task can get the files of a volume as a copy, or with other owners.
+fn may_be_copied(volume: &Volume) -> bool {
+    volume.persistent_volume_claim.is_some()
+        || volume.csi.as_ref().is_some_and(|csi| csi.driver == DIRECTORY_DRIVER)
+}
 
 /// Returns the environment variables that the Task specifies for a container. `container` is the
 /// name of the container: `step-<name>` or `sidecar-<name>`.
@@ -30,6 +41,9 @@ pub fn environment(
     // Variables with these names in the Task have priority, because they are set later.
     for (name, value) in materials.attempt.iter().flat_map(attempt_variables) {
         built.set(name, value);
+    }
+    if pod.volumes.iter().any(may_be_copied) {
+        built.set("GIT_CONFIG_PARAMETERS", GIT_INDEX_SETTINGS.to_owned());
     }
     if let Some(traceparent) = materials.traceparents.get(container) {
         built.set("TRACEPARENT", traceparent.clone());
