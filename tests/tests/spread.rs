@@ -205,6 +205,10 @@ fn a_conflict_only_fails_the_task_that_reads_it() {
     let listed = fleet.ask(&["runs", "files", "latest", "w"]).expect(0);
     assert!(listed.stdout.contains("both") && !listed.stdout.contains("log"), "{}", listed.stdout);
     assert!(listed.stderr.contains("incomplete"), "{}", listed.stderr);
+    let all = fleet.ask(&["runs", "files", "latest", "w", "--to", "all"]).expect(5);
+    assert!(all.stderr.contains("claim/conflict"), "{}", all.stderr);
+    assert!(fleet.tenon.dir().join("all/both").exists());
+    fleet.ask(&["runs", "files", "latest", "w", "--only", "both", "--to", "one"]).expect(0);
 }
 
 #[test]

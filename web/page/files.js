@@ -24,7 +24,8 @@ export function Workspaces({ run }) {
     ${denialReason && html`<p class="muted">${denialReason}</p>`}
     ${workspaces.map((workspace) => (workspace.snapshot && !denialReason
       ? html`<${Workspace} key=${workspace.name} run=${run} name=${workspace.name} />`
-      : html`<p>${sanitize(workspace.name)} <span class="muted">${workspace.snapshot ? '' : '(not saved)'}</span></p>`))}`;
+      : html`<p>${sanitize(workspace.name)} <span class="muted">${workspace.snapshot ? '' : '(not saved)'}</span></p>`))}
+    ${workspaces.map(({ name, warning }) => warning && html`<p class="muted">Workspace ${sanitize(name)}: ${sanitize(warning)}</p>`)}`;
 }
 
 /** @param {{ run: Run, name: string }} props */

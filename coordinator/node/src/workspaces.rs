@@ -59,6 +59,7 @@ fn to_api_workspace(
         claim: key.split_once('/').map_or(key, |(_, name)| name).to_owned(),
         agent: claim.home.clone(),
         warning: warning.filter(|_| kept_until.is_some()),
+        incomplete_path: claim.incomplete_path().filter(|_| kept_until.is_some()).map(Into::into),
         kept_until: kept_until.filter(|_| !snapshot.is_empty()),
         snapshot,
     }

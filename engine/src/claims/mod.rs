@@ -284,6 +284,16 @@ impl Claim {
         ))
     }
 
+    /// Returns the path at or below which the claim of an ended run lacks files because of conflicts.
+    /// It is empty if there are several conflicts, because only one of their paths is stored.
+    pub fn incomplete_path(&self) -> Option<&str> {
+        let MergeOutcome::Merged(files) = self.history.as_ref()?.final_outcome()? else {
+            return None;
+        };
+        let conflicts = files.conflicts.as_ref()?;
+        Some(if conflicts.count > 1 { "" } else { &conflicts.path })
+    }
+
     /// Explains why the claim of an ended run lacks files that its tasks have written.
     pub fn final_warning(&self) -> Option<String> {
         Some(match self.history.as_ref()?.final_outcome()? {

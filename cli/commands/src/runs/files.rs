@@ -1,12 +1,13 @@
 //! The command `tenon runs files`: lists or downloads the files in the workspaces of a run.
 
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 
 use serde::Serialize;
 use serde_json::json;
 use tenon_blobs::{ChunkStore, Entry, Options, SnapshotId, list, restore_into};
 use tenon_engine::Time;
 use tenon_engine::cluster_run::{BACKEND, CLUSTER};
+use tenon_engine::codes::CLAIM_CONFLICT;
 use tenon_kubernetes_backend::NOT_FETCHED_FILE;
 use tenon_proto::control::v1::{Run, RunWorkspace};
 use tenon_reporter::pretty::format_size;
@@ -121,9 +122,40 @@ pub fn execute_files(runs: &dyn RunSource, args: &RunsFilesArgs) -> Result<Exit,
                     format_size(size)
                 )
             })?;
+            check_complete(runs, &wanted)?;
         }
     }
     Ok(Exit::Success)
+}
+
+/// Fails if a download may lack files, because the last tasks have changed them in different ways.
+fn check_complete(runs: &dyn RunSource, wanted: &FilesRequest<'_>) -> Result<(), Failure> {
+    let RunWorkspace { name, incomplete_path: Some(incomplete), .. } = &wanted.workspace.known
+    else {
+        return Ok(());
+    };
+    let only: PathBuf = wanted.only.components().filter(is_name).collect();
+    let is_affected = only.starts_with(incomplete) || Path::new(incomplete).starts_with(&only);
+    // A single file that exists has no conflict.
+    let is_file = || {
+        let listed = runs.files(&FilesRequest { to: None, quiet: true, ..*wanted });
+        matches!(listed, Ok(WorkspaceFiles::Listed(all)) if all.iter().any(|file| file.path == only))
+    };
+    if !is_affected || (!only.as_os_str().is_empty() && is_file()) {
+        return Ok(());
+    }
+    let message = format!(
+        "the download of workspace {name} is incomplete: it has no version of the files that \
+         parallel tasks have changed in different ways"
+    );
+    Err(Failure::new(Exit::TaskFailed, message).code(CLAIM_CONFLICT).hint(
+        "give each task its own file, order the tasks with runAfter, or list the paths in the \
+         annotation tenon.dev/private-paths; to keep each task's version, save it as an artifact",
+    ))
+}
+
+fn is_name(component: &Component<'_>) -> bool {
+    matches!(component, Component::Normal(_))
 }
 
 /// Fails if a workspace only has its original files, because the changes are still in Kubernetes.
