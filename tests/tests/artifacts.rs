@@ -26,7 +26,7 @@ spec:
           workingDir: /workspace
           script: |
             mkdir -p dist/bin; echo $(params.os) > dist/bin/app; chmod +x dist/bin/app
-            touch dist/app.o dist/.env dist/README; ln -s /etc/passwd dist/link
+            touch dist/app.o dist/.env dist/README; ln -s bin/app dist/link
     - name: test
       runAfter: [build]
       params:
@@ -76,7 +76,8 @@ fn check_commands(tenon: &Tenon, command: &dyn Fn(&[&str]) -> CommandOutput) {
         fs::metadata(out.join("build-bsd/bin/app")).unwrap().permissions().mode() & 0o100,
         0
     );
-    assert_eq!(fs::read_dir(out.join("build-linux")).unwrap().count(), 2, "only bin and README");
+    assert_eq!(fs::read_dir(out.join("build-linux")).unwrap().count(), 3, "bin, link and README");
+    assert_eq!(fs::read_link(out.join("build-bsd/link")).unwrap().as_os_str(), "bin/app");
     assert!(command(&download).expect(2).stderr.contains("not empty"));
     let unknown = command(&["artifacts", "download", "latest", "typo"]).expect(2);
     assert!(unknown.stderr.contains("its artifacts are build-bsd, "), "{}", unknown.stderr);
@@ -107,6 +108,9 @@ fn artifacts_of_a_cluster_outlive_the_agent_and_the_leader() {
     let coverage = &list(&|args| fleet.ask(args))[1];
     let file = http_get(address, &format!("/v1/artifacts/{}/download", coverage["id"]));
     assert_eq!(file.unwrap(), "SF:a.c\nDA:1,1\nDA:2,0\n");
+    let build = &list(&|args| fleet.ask(args))[0];
+    let linked = http_get(address, &format!("/v1/artifacts/{}/download?path=link", build["id"]));
+    assert_eq!(linked.unwrap(), "linux\n");
     assert!(http_get(address, "/metrics").unwrap().contains("\ntenon_artifacts_bytes 27\n"));
 }
 
@@ -140,14 +144,22 @@ fn a_missing_or_invalid_artifact_is_explained() {
 }
 
 #[test]
-fn symbolic_links_that_are_left_out_are_named() {
+fn a_symbolic_link_is_saved_if_its_target_is_and_otherwise_fails_the_task() {
     let tenon = Tenon::host();
-    let script = "mkdir lib; touch lib/a.so.1; ln -s a.so.1 lib/a.so; ln -s lib current";
-    for (paths, link) in
-        [("lib", "link a.so is"), ("lib/*.so", "link a.so is"), ("c*", "link current is")]
-    {
-        let yaml = task_run(paths).replace("head -c 2000 /dev/zero > file", script);
-        let output = tenon.run(&yaml, &[]).expect(0);
-        assert!(output.stderr.contains(&format!("symbolic {link} left out")), "{}", output.stderr);
-    }
+    let run = |paths: &str, end: &str| {
+        let script =
+            format!("mkdir lib; echo code > lib/a.so.1; ln -s $PWD/lib/a.so.1 lib/a.so{end}");
+        tenon.run(&task_run(paths).replace("head -c 2000 /dev/zero > file", &script), &[])
+    };
+    run("{name: lib, path: lib}", "").expect(0);
+    tenon.tenon(&["artifacts", "download", "latest"]).expect(0);
+    assert_eq!(fs::read_link(tenon.dir().join("lib/a.so")).unwrap().as_os_str(), "a.so.1");
+
+    let without_target = run("lib/*.so", "").expect(5);
+    let output = without_target.stdout + &without_target.stderr;
+    assert!(output.contains("link a.so leads to no file of the artifact"), "{output}");
+
+    // The other files may explain why the task has failed.
+    run("lib", "; ln -s /etc/passwd lib/users; exit 1").expect(5);
+    assert_eq!(list(&|args| tenon.tenon(args))[0]["files"], 2);
 }

@@ -5,6 +5,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
+use tenon_blobs::ConfinedLinks;
 use tenon_confined::ConfinedDir;
 
 use crate::directories::{make_dir, unique_number};
@@ -48,8 +49,8 @@ impl<'a> MergedDir<'a> {
         files.iter().any(|path| self.find_cache(path).is_some())
     }
 
-    /// Copies files into one new directory of the attempt.
-    pub fn gather(&self, files: &[&Path]) -> io::Result<ConfinedDir> {
+    /// Copies files into one new directory of the attempt, and creates `links` there.
+    pub fn gather(&self, files: &[&Path], links: &ConfinedLinks) -> io::Result<ConfinedDir> {
         // These files must not be in the directory of the caches, where a step could make them look
         // like a cache with its state file.
         let destination = self.attempt_dir.join(format!("gathered-{}", unique_number()));
@@ -62,6 +63,11 @@ impl<'a> MergedDir<'a> {
             let mut copy = parent.create_new(name, found.mode() & 0o777 | 0o400)?;
             io::copy(&mut io::Read::take(file, found.len()), &mut copy)?;
             copy.set_modified(found.modified()?)?;
+        }
+        for (link, target) in links.iter() {
+            let Some((parent, name)) = link.parent().zip(link.file_name()) else { continue };
+            let parent = destination.find_or_create(parent)?.into_directory()?;
+            rustix::fs::symlinkat(target, &parent, name)?;
         }
         Ok(destination)
     }

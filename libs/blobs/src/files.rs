@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use tenon_limits::{Limit, Meter};
 
 use crate::manifest::{ManifestReader, Meta, Record, Segment};
-use crate::{ChunkId, ChunkStore, EncodedChunk, Error, Result, SnapshotId};
+use crate::{ChunkId, ChunkStore, ConfinedLinks, EncodedChunk, Error, Result, SnapshotId};
 
 /// The maximum number of zeros that a reader produces at once for a hole in a sparse file.
 const MAX_HOLE_PIECE: u64 = 1 << 20;
@@ -20,11 +20,12 @@ const MAX_MEMORY_BYTES: Limit = Limit::bytes("the list of files in a download", 
 const FILE_BYTES: usize = 384;
 const SEGMENT_BYTES: usize = 160;
 
-/// The regular files of a snapshot. Symbolic links and other special entries are omitted.
+/// The regular files of a snapshot, and its symbolic links that stay inside. Other entries are omitted.
 #[derive(Debug, Default)]
 pub struct SnapshotFiles {
     /// The files, sorted by path.
     files: Vec<SnapshotFile>,
+    links: ConfinedLinks,
     /// All chunks of the snapshot, including those of its manifest.
     chunks: HashSet<ChunkId>,
     memory_bytes: usize,
@@ -137,7 +138,7 @@ impl SnapshotFiles {
     /// the list of files needs too much memory.
     pub fn open(id: SnapshotId, store: &dyn ChunkStore) -> Result<SnapshotFiles> {
         let mut manifest = ManifestReader::new(id, store)?;
-        let SnapshotFiles { mut files, mut chunks, .. } = SnapshotFiles::default();
+        let SnapshotFiles { mut files, mut links, mut chunks, .. } = SnapshotFiles::default();
         let memory = Meter::new(MAX_MEMORY_BYTES);
         let mut directory = PathBuf::new();
         // The positions in `files` of the files that have further hard links.
@@ -167,12 +168,17 @@ impl SnapshotFiles {
                     memory.charge(FILE_BYTES + path.capacity() + segment_bytes)?;
                     files.push(SnapshotFile { path, segments: first.segments.clone(), ..*first });
                 }
-                Record::Symlink { .. } | Record::Fifo { .. } | Record::Device { .. } => {}
+                Record::Symlink { name, target, .. } => {
+                    let path = directory.join(OsString::from_vec(name));
+                    memory.charge(FILE_BYTES + path.capacity() + target.len())?;
+                    links.insert(&path, Path::new(&OsString::from_vec(target)));
+                }
+                Record::Fifo { .. } | Record::Device { .. } => {}
             }
         }
         chunks.extend(manifest.chunks.drain(..));
         // The order of a manifest is already the order of the paths.
-        Ok(SnapshotFiles { files, chunks, memory_bytes: memory.used() })
+        Ok(SnapshotFiles { files, links, chunks, memory_bytes: memory.used() })
     }
 
     /// Returns the approximate memory that this list occupies, in bytes.
@@ -183,6 +189,11 @@ impl SnapshotFiles {
     /// Returns all files, sorted by path.
     pub fn all(&self) -> &[SnapshotFile] {
         &self.files
+    }
+
+    /// Returns the symbolic links that cannot lead out of the snapshot.
+    pub fn links(&self) -> &ConfinedLinks {
+        &self.links
     }
 
     /// Returns the file with this path, or `None` if the snapshot has no such regular file.
@@ -326,7 +337,7 @@ mod tests {
         let id = save(&dir, &store, None, &Options::default()).unwrap().id;
 
         let files = SnapshotFiles::open(id, &store).unwrap();
-        assert_eq!(files.all().len(), 5);
+        assert_eq!((files.all().len(), files.links().iter().len()), (5, 1));
         let mut reader = ContentReader::new(&store);
         for name in ["a/large", "a.txt", "empty", "hard", "sparse"] {
             let mut content = Vec::new();

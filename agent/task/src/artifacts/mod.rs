@@ -3,6 +3,7 @@
 //! Each artifact becomes a snapshot in the chunk store. Steps are not trusted: files outside of the
 //! task's directories are never read, and all sizes are limited.
 
+mod links;
 mod omissions;
 mod reports;
 mod select;
@@ -13,7 +14,7 @@ use std::path::{Path, PathBuf};
 
 use omissions::Omissions;
 use select::{SelectedFiles, select_files};
-use tenon_blobs::{ChunkStore, Filter, Options, SearchCost};
+use tenon_blobs::{ChunkStore, Filter, Options, SearchCost, SnapshotFiles};
 use tenon_confined::descriptor_path;
 use tenon_journal::output::format_size;
 use tenon_proto::agent::v1::{ArtifactRequest, ArtifactsSaved, SavedArtifact, report};
@@ -21,16 +22,13 @@ use tenon_proto::agent::v1::{ArtifactRequest, ArtifactsSaved, SavedArtifact, rep
 use crate::clock::now_ms;
 use crate::failure::Failure;
 use crate::mask::Masker;
-use crate::pod::{PodPlan, VisibleFiles};
+use crate::pod::PodPlan;
 use crate::running_attempt::Attempt;
 use crate::task_files::WritableMounts;
 use crate::transfers::{Patience, Purpose, open_store};
 
 /// The reason in the status of a TaskRun that has failed because a required artifact is missing.
 const MISSING_ARTIFACT: &str = "ArtifactNotSaved";
-/// The end of the message about an artifact whose files the agent cannot see.
-const REMOTE_DAEMON: &str =
-    " on this machine, and files cannot be saved from a Docker daemon on another machine";
 
 /// The work that the artifacts of an attempt have taken so far. They share its limits.
 #[derive(Clone, Copy, Default)]
@@ -45,7 +43,6 @@ struct Work {
 pub async fn save_artifacts(
     attempt: &Attempt<'_>,
     plan: &PodPlan,
-    visible_files: VisibleFiles,
 ) -> Result<Vec<SavedArtifact>, Failure> {
     let has_failed = attempt.failed.get().is_some() || attempt.cancel.stop.is_cancelled();
     // A restarted agent does not know whether a step has failed before the restart.
@@ -53,19 +50,19 @@ pub async fn save_artifacts(
     let is_due = |it: &&ArtifactRequest| {
         (it.on_success && !has_failed) || (it.on_failure && may_have_failed)
     };
-    let is_remote = visible_files == VisibleFiles::Copies;
     let (mut artifacts, mut result) = (Vec::new(), Ok(()));
     let (start_ms, mut work) = (now_ms(), Work::default());
     for request in plan.artifacts.iter().filter(is_due) {
         attempt.sink.progress(&format!("saving artifact {}", request.name), 0, 0);
-        let mut artifact = match save_artifact(attempt, plan, request, &mut work).await {
+        let must_be_whole = request.on_success && !has_failed;
+        let saved = save_artifact(attempt, plan, request, must_be_whole, &mut work).await;
+        let mut artifact = match saved {
             Ok(Some(artifact)) => artifact,
-            Ok(None) if request.ignore_missing && !is_remote => continue,
+            Ok(None) if request.ignore_missing => continue,
             Ok(None) => {
                 // The coordinators fail the task for any problem that begins differently.
                 let paths = mask(plan, &request.paths.join(", "));
-                let reason = if is_remote { REMOTE_DAEMON } else { "" };
-                let problem = format!("no file matches {paths}{reason}");
+                let problem = format!("no file matches {paths}");
                 SavedArtifact { problem, ..SavedArtifact::default() }
             }
             // If all steps have succeeded, this artifact was not due, and must not fail the task.
@@ -85,7 +82,7 @@ pub async fn save_artifacts(
             attempt.sink.note(&format!("saved artifact {} ({size})", request.name)).await;
         } else {
             let message = format!("artifact {} was not saved: {}", request.name, artifact.problem);
-            if request.required && request.on_success && !has_failed {
+            if request.required && must_be_whole {
                 result = Err(Failure::Refused { reason: MISSING_ARTIFACT.to_owned(), message });
             } else {
                 attempt.sink.note(&format!("warning: {message}")).await;
@@ -113,10 +110,14 @@ fn mask(plan: &PodPlan, text: &str) -> String {
 }
 
 /// Saves one artifact. Returns `None` if no file matches its paths.
+///
+/// Unless it `must_be_whole`, it is saved without its broken links, because the other files may
+/// explain a failure.
 async fn save_artifact(
     attempt: &Attempt<'_>,
     plan: &PodPlan,
     request: &ArtifactRequest,
+    must_be_whole: bool,
     work: &mut Work,
 ) -> Result<Option<SavedArtifact>, String> {
     if !request.problem.is_empty() {
@@ -134,6 +135,9 @@ async fn save_artifact(
     let (selected, coverage, omissions, total) = searched.map_err(|error| error.to_string())?;
     *work = total;
     let selected = selected?;
+    if let Some(problem) = omissions.describe_links().filter(|_| must_be_whole) {
+        return Err(problem);
+    }
     for omission in omissions.warnings() {
         let warning = format!("warning: artifact {}: {}", request.name, mask(plan, &omission));
         attempt.sink.note(&warning).await;
@@ -152,6 +156,8 @@ async fn save_artifact(
     let upload = move |options: &Options| upload(&selected, &*store, options);
     let saved = patience.retry(Some(attempt.sink), upload).await;
     let saved = saved.map_err(|error| format!("{error} [{}]", error.code()))?;
+    let saved =
+        saved.ok_or("another task or a sidecar has changed its symbolic links meanwhile")?;
     let (covered_lines, coverable_lines) = coverage.unwrap_or_default();
     // A task that shares the workspace may have enlarged the files in the meantime.
     let bytes = saved.bytes.max(bytes);
@@ -159,24 +165,30 @@ async fn save_artifact(
 }
 
 /// Writes the selected files to the store as a snapshot, and looks for an HTML report among them.
+/// Returns `None` if the snapshot has other links than those that were checked.
 fn upload(
     selected: &SelectedFiles,
     store: &dyn ChunkStore,
     options: &Options,
-) -> tenon_blobs::Result<SavedArtifact> {
+) -> tenon_blobs::Result<Option<SavedArtifact>> {
     // The files in a directory directly follow its path in this order.
-    let paths: BTreeSet<PathBuf> = selected.files.keys().cloned().collect();
+    let links = selected.links.iter().map(|(link, _)| link.to_owned());
+    let paths: BTreeSet<PathBuf> = selected.files.keys().cloned().chain(links).collect();
     let filter = Filter::new(move |entry| {
         let next = paths.range::<Path, _>((Included(entry.path), Unbounded)).next();
         next.is_some_and(|path| path.starts_with(entry.path))
     });
     let options = Options { filter, shared: true, unfinished: true, ..options.clone() };
     let saved = tenon_blobs::save(&descriptor_path(&selected.root), store, None, &options)?;
-    Ok(SavedArtifact {
+    let stored = SnapshotFiles::open(saved.id, &saved.description)?;
+    // The list omits links that lead outside, but the number of saved files includes them.
+    let listed = stored.all().len() + stored.links().iter().len();
+    let is_unchanged = *stored.links() == selected.links && listed as u64 == saved.files;
+    Ok(is_unchanged.then(|| SavedArtifact {
         snapshot: saved.id.to_string(),
         bytes: saved.bytes,
         files: saved.files,
         page: reports::find_page(selected).unwrap_or_default(),
         ..SavedArtifact::default()
-    })
+    }))
 }

@@ -20,6 +20,10 @@ impl PathSample {
         }
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.count == 0
+    }
+
     /// Returns a warning with the singular or plural of a noun and a verb, unless there is no path.
     fn describe(&self, noun: &str, verbs: [&str; 2], advice: &str) -> Option<String> {
         let ([one, many], names) = (verbs, self.first.join(", "));
@@ -34,6 +38,7 @@ impl PathSample {
 /// The parts of an artifact that are not saved.
 #[derive(Default)]
 pub struct Omissions {
+    /// The symbolic links that lead to no part of the artifact.
     pub links: PathSample,
     /// The files and directories whose names start with a dot.
     pub hidden: PathSample,
@@ -42,6 +47,15 @@ pub struct Omissions {
 }
 
 impl Omissions {
+    pub fn describe_links(&self) -> Option<String> {
+        self.links.describe(
+            "symbolic link",
+            ["leads to no file of the artifact", "lead to no file of the artifact"],
+            "add the targets to its paths, exclude such links with `!`, or copy the files with \
+             `cp -L`",
+        )
+    }
+
     pub fn warnings(&self) -> Vec<String> {
         let left_out = ["is left out", "are left out"];
         let unmatched = ["matches no file", "match no file"];
@@ -49,11 +63,7 @@ impl Omissions {
         let warnings = [
             self.unmatched.describe("path", unmatched, "the artifact has only the other paths"),
             self.hidden.describe("hidden path", left_out, hidden_advice),
-            self.links.describe(
-                "symbolic link",
-                left_out,
-                "use `cp -L` or pack the files with `tar`",
-            ),
+            self.describe_links(),
         ];
         warnings.into_iter().flatten().collect()
     }

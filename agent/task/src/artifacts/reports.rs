@@ -140,7 +140,8 @@ mod tests {
         std::fs::write(dir.path().join("lcov.info"), report).unwrap();
         let root = tenon_confined::ConfinedDir::open(dir.path()).unwrap();
         let files = [("lcov.info".into(), report.len() as u64)].into();
-        let (selected, mut read_bytes) = (SelectedFiles { root, files }, MAX_TOTAL_BYTES - 20);
+        let selected = SelectedFiles { root, files, links: tenon_blobs::ConfinedLinks::default() };
+        let mut read_bytes = MAX_TOTAL_BYTES - 20;
         assert_eq!(measure_coverage(&selected, &mut read_bytes), Some((1, 1)));
         assert_eq!(measure_coverage(&selected, &mut read_bytes), None);
     }

@@ -2,17 +2,18 @@
 //!
 //! As in `actions/upload-artifact`, the root of an artifact is the deepest directory that contains
 //! all patterns. The search only leaves the mount of this directory for cached directories below
-//! it. Symbolic links are only listed, so that the user can be told that they are missing.
+//! it. It never follows the symbolic links that it finds.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
-use tenon_blobs::{Globs, Ignore, SearchCost, TooManyPatterns};
+use tenon_blobs::{ConfinedLinks, Globs, Ignore, SearchCost, TooManyPatterns};
 use tenon_confined::{ConfinedDir, Visit, Visitor, WalkEntry, WalkLimits};
 use tenon_proto::agent::v1::ArtifactRequest;
 
+use super::links::{CheckedLinks, check_links};
 use super::omissions::Omissions;
 use crate::merged_dir::MergedDir;
 use crate::pod::Bind;
@@ -46,6 +47,7 @@ pub struct SelectedFiles {
     pub root: ConfinedDir,
     /// The sizes of the files in bytes, by their paths relative to the root.
     pub files: BTreeMap<PathBuf, u64>,
+    pub links: ConfinedLinks,
 }
 
 /// Returns the files that match the paths of an artifact, or `None` if no file matches.
@@ -79,11 +81,12 @@ pub fn select_files(
             &mut own_omissions,
             cost,
         )?;
-        if selected.is_some() || omissions.warnings().is_empty() {
+        if selected.is_some() || !own_omissions.links.is_empty() {
             *omissions = own_omissions;
+            return Ok(selected);
         }
-        if let Some(selected) = selected {
-            return Ok(Some(selected));
+        if omissions.warnings().is_empty() {
+            *omissions = own_omissions;
         }
     }
     match is_in_a_mount {
@@ -126,6 +129,7 @@ fn search(
         root: &merged,
         container_root,
         files: BTreeMap::new(),
+        links: BTreeMap::new(),
         omissions,
         included_parents: vec![is_included],
         path_bytes: 0,
@@ -133,18 +137,22 @@ fn search(
     };
     root.walk(LIMITS, &mut search).map_err(|error| error.to_string())?;
     search.find_unmatched_paths()?;
-    let files = search.files;
+    let FileSearch { files, links, container_root, .. } = search;
+    let CheckedLinks { links, has_new_targets } =
+        check_links(&links, &files, &container_root, &mut omissions.links, cost)?;
     // A snapshot has one root. An artifact that is too large is not saved, so it needs no copy.
     let fits = files.values().fold(0, |sum: u64, size| sum.saturating_add(*size)) <= max_bytes;
-    let paths: Vec<&Path> = files.keys().filter(|_| fits).map(PathBuf::as_path).collect();
-    let root = if merged.has_cached_files(&paths) {
-        cost.add(paths.iter().map(|path| COPY_COST * path.iter().count() as u64).sum());
+    let paths: Vec<&Path> = files.keys().map(PathBuf::as_path).collect();
+    let all: Vec<&Path> = paths.iter().copied().chain(links.iter().map(|(link, _)| link)).collect();
+    let root = if fits && (has_new_targets || merged.has_cached_files(&all)) {
+        cost.add(all.iter().map(|path| COPY_COST * path.iter().count() as u64).sum());
         cost.check().map_err(|error| error.to_string())?;
-        merged.gather(&paths).map_err(|why| format!("cannot copy its files: {why}"))?
+        merged.gather(&paths, &links).map_err(|why| format!("cannot copy its files: {why}"))?
     } else {
         root
     };
-    Ok((!files.is_empty()).then_some(SelectedFiles { root, files }))
+    let is_empty = files.is_empty() && links.is_empty();
+    Ok((!is_empty).then_some(SelectedFiles { root, files, links }))
 }
 
 /// The patterns of an artifact. They match absolute paths in the containers.
@@ -221,10 +229,12 @@ struct FileSearch<'a> {
     /// The path of the root directory in the containers, without the leading slash.
     container_root: PathBuf,
     files: BTreeMap<PathBuf, u64>,
+    /// The targets of the symbolic links, by their paths.
+    links: BTreeMap<PathBuf, PathBuf>,
     omissions: &'a mut Omissions,
     /// For the root and each entered directory, whether a pattern includes all of its content.
     included_parents: Vec<bool>,
-    /// The total length in bytes of the paths of the selected files.
+    /// The total length in bytes of the selected paths and of the targets of links.
     path_bytes: usize,
     cost: &'a mut SearchCost,
 }
@@ -257,9 +267,13 @@ impl Visitor for FileSearch<'_> {
             self.cost.add(ENTRY_COST * entry.depth as u64);
             return self.root.subdirectory(entry.path).map(Visit::Substitute);
         } else if is_included && entry.metadata.is_file() {
-            self.add_file(entry).map_err(io::Error::other)?;
+            self.count_entry(entry.path.as_os_str().len()).map_err(io::Error::other)?;
+            self.files.insert(entry.path.to_owned(), entry.metadata.len());
         } else if is_included && entry.metadata.is_symlink() {
-            self.omissions.links.add(entry.path);
+            let target = entry.read_link()?;
+            let bytes = entry.path.as_os_str().len() + target.as_os_str().len();
+            self.count_entry(bytes).map_err(io::Error::other)?;
+            self.links.insert(entry.path.to_owned(), target);
         }
         Ok(Visit::Skip)
     }
@@ -276,21 +290,21 @@ impl Visitor for FileSearch<'_> {
 }
 
 impl FileSearch<'_> {
-    fn add_file(&mut self, entry: &WalkEntry<'_>) -> Result<(), String> {
-        self.path_bytes += entry.path.as_os_str().len();
+    /// Fails if another file or link would exceed a limit.
+    fn count_entry(&mut self, path_bytes: usize) -> Result<(), String> {
+        self.path_bytes += path_bytes;
         if self.path_bytes > MAX_PATH_BYTES {
             let limit = MAX_PATH_BYTES >> 20;
             return Err(format!(
                 "its paths exceed the limit of {limit} MiB; pack the files into an archive"
             ));
         }
-        if self.files.len() == MAX_FILES {
+        if self.files.len() + self.links.len() == MAX_FILES {
             return Err(format!(
                 "the paths cover too many files; an artifact can have at most {MAX_FILES}, so use \
                  narrower paths or pack the files into an archive"
             ));
         }
-        self.files.insert(entry.path.to_owned(), entry.metadata.len());
         Ok(())
     }
 
@@ -304,7 +318,8 @@ impl FileSearch<'_> {
         let globs = globs.map_err(|error| error.to_string())?;
         let mut unmatched: BTreeMap<usize, _> = expected.iter().enumerate().collect();
         let mut previous = PathBuf::new();
-        for file in self.files.keys().map(|path| self.container_root.join(path)) {
+        let selected = self.files.keys().chain(self.links.keys());
+        for file in selected.map(|path| self.container_root.join(path)) {
             for path in file.ancestors().take_while(|path| !previous.starts_with(path)) {
                 for position in globs.matching(path.as_os_str().as_bytes(), self.cost) {
                     unmatched.remove(&position);
@@ -418,6 +433,7 @@ mod tests {
     fn missing_and_hidden_files_are_named() {
         for (paths, expected) in [
             ("app dist/x dist/x/b.js **/*.map dist/x/**", ""),
+            ("app up", "the symbolic link up leads to no file of the artifact"),
             ("bin/program app", "the path bin/program matches no file"),
             ("app *.so dist/x !**/b.*", "2 paths match no file, such as *.so, dist/x"),
             ("dist !**/link.js", "the hidden path .env is left out"),

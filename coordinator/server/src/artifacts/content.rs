@@ -7,7 +7,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use tenon_blobs::{ChunkStore, ContentReader, SnapshotFile, SnapshotFiles, SnapshotId};
+use tenon_blobs::{
+    ChunkStore, ContentReader, MAX_SEARCH_COST, SearchCost, SnapshotFile, SnapshotFiles, SnapshotId,
+};
 use tenon_fault::{Fault, Result, codes};
 use tenon_node::chunks;
 use tenon_replica::artifacts::ArtifactRecord;
@@ -18,6 +20,8 @@ use crate::api::Api;
 const CACHE_CAPACITY: usize = 8;
 /// The maximum memory for all cached lists of files, in bytes. The newest list is always kept.
 const MAX_CACHE_BYTES: usize = 128 << 20;
+/// The [`SearchCost`] after which a list of files omits the remaining links.
+const MAX_LISTING_COST: u64 = 20_000_000;
 
 /// A cache of the lists of files in recently opened artifacts. It saves reading the manifest again
 /// for each image of a report and for each chunk of a download.
@@ -109,15 +113,39 @@ fn lost_error(record: &ArtifactRecord) -> Fault {
     ))
 }
 
-/// Returns the file of an artifact with this path. Fails if there is no such file.
-pub fn find_file(files: &SnapshotFiles, path: &str) -> Result<SnapshotFile> {
-    files.find(Path::new(path)).cloned().ok_or_else(|| {
-        Fault::new(codes::NOT_FOUND_FILE, format!("the artifact has no file {path:?}"))
-            .field("path")
-    })
+/// Returns the file to which a path leads, also through symbolic links.
+fn follow_links<'a>(
+    files: &'a SnapshotFiles,
+    path: &Path,
+    cost: &mut SearchCost,
+) -> Option<&'a SnapshotFile> {
+    files.find(&files.links().resolve(path, cost)?)
 }
 
-/// Writes all files as a tar archive that is compressed with gzip.
+/// Returns the paths and sizes of the files of an artifact, followed by its symbolic links. A link
+/// has the size of its file, or 0 if it leads to a directory.
+pub(super) fn list_files(files: &SnapshotFiles) -> impl Iterator<Item = (&Path, u64)> {
+    let mut cost = SearchCost::default();
+    cost.add(MAX_SEARCH_COST.value.saturating_sub(MAX_LISTING_COST));
+    let links = files.links().iter().map_while(move |(link, _)| {
+        cost.check().ok()?;
+        Some((link, follow_links(files, link, &mut cost).map_or(0, |file| file.size)))
+    });
+    files.all().iter().map(|file| (file.path.as_path(), file.size)).chain(links)
+}
+
+/// Returns the file of an artifact with this path. Fails if there is no such file.
+pub fn find_file(files: &SnapshotFiles, path: &str) -> Result<SnapshotFile> {
+    let found = follow_links(files, Path::new(path), &mut SearchCost::default());
+    let mut file = found.cloned().ok_or_else(|| {
+        Fault::new(codes::NOT_FOUND_FILE, format!("the artifact has no file {path:?}"))
+            .field("path")
+    })?;
+    file.path = path.into();
+    Ok(file)
+}
+
+/// Writes all files and links as a tar archive that is compressed with gzip.
 pub fn write_archive(
     files: &SnapshotFiles,
     reader: &mut ContentReader<'_>,
@@ -125,13 +153,25 @@ pub fn write_archive(
 ) -> io::Result<()> {
     let mut archive = tar::Builder::new(GzEncoder::new(output, Compression::fast()));
     for file in files.all() {
-        let mut header = tar::Header::new_gnu();
+        let mut header = new_header(if file.is_executable { 0o755 } else { 0o644 }, file.modified);
         header.set_size(file.size);
-        header.set_mode(if file.is_executable { 0o755 } else { 0o644 });
-        header.set_mtime(u64::try_from(file.modified).unwrap_or(0));
-        header.set_uid(0);
-        header.set_gid(0);
         archive.append_data(&mut header, &file.path, reader.read(file))?;
     }
+    let newest = files.all().iter().map(|file| file.modified).max().unwrap_or(0);
+    for (link, target) in files.links().iter() {
+        let mut header = new_header(0o777, newest);
+        header.set_entry_type(tar::EntryType::Symlink);
+        archive.append_link(&mut header, link, target)?;
+    }
     archive.into_inner()?.finish().map(drop)
+}
+
+fn new_header(mode: u32, modified: i64) -> tar::Header {
+    let mut header = tar::Header::new_gnu();
+    header.set_size(0);
+    header.set_mode(mode);
+    header.set_mtime(u64::try_from(modified).unwrap_or(0));
+    header.set_uid(0);
+    header.set_gid(0);
+    header
 }

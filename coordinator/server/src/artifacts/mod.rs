@@ -77,13 +77,13 @@ impl Api {
         if record.saved.snapshot.is_some() && !record.lost {
             let files = self.before_deadline(&context, self.open_artifact(&record)).await?;
             let mut bytes = 0;
-            let files = files.all().iter().take(MAX_PAGE_SIZE).take_while(|file| {
-                bytes += file.path.as_os_str().len();
+            let files = content::list_files(&files).take(MAX_PAGE_SIZE).take_while(|(path, _)| {
+                bytes += path.as_os_str().len();
                 bytes <= MAX_LISTED_BYTES
             });
-            let files = files.map(|file| ArtifactFile {
-                path: file.path.to_string_lossy().into_owned(),
-                bytes: file.size,
+            let files = files.map(|(path, bytes)| ArtifactFile {
+                path: path.to_string_lossy().into_owned(),
+                bytes,
             });
             response.files = files.collect();
         }

@@ -36,7 +36,7 @@ pub async fn download(mut call: ApiCall) -> Result<Response> {
     let files = call.api.before_deadline(&call.context, call.api.open_artifact(&record)).await?;
     let file = match (call.query.optional("path")?, files.all()) {
         (Some(path), _) => find_file(&files, &path)?,
-        (None, [only]) => only.clone(),
+        (None, [only]) if files.links().is_empty() => only.clone(),
         (None, _) => {
             let name = format!("{}.tar.gz", record.saved.name);
             let archive = download.stream(files.memory_bytes(), move |reader, output| {
