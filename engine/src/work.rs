@@ -167,6 +167,9 @@ pub struct Requirements {
     /// `ephemeral-storage`.
     #[serde(skip)]
     pub restricts_steps: bool,
+    /// Whether the agent must read files of the steps, because they are artifacts or test reports.
+    #[serde(skip)]
+    pub reads_files: bool,
     /// What the attempt needs from the store of the cluster's files. The leader only sets it while the
     /// store fails; see [`crate::Engine::store_use`].
     #[serde(skip)]

@@ -21,12 +21,11 @@ spec:
     - name: a
       workspaces: [{name: w}]
       taskSpec:
-        metadata: {annotations: {tenon.dev/artifacts: $(workspaces.w.path)/out}}
+        metadata: {annotations: {tenon.dev/cache-paths: /cache}}
         workspaces: [{name: w}]
         steps: [{name: s, image: busybox, script: echo built}]
 ";
-const WARNING: &str =
-    "warning: tenon.dev/artifacts has no effect on a Kubernetes cluster: no artifacts are saved";
+const WARNING: &str = "warning: tenon.dev/cache-paths has no effect on a Kubernetes cluster: no directories are cached";
 
 #[test]
 fn the_warnings_of_an_agent_are_stored_with_the_run() {

@@ -7,9 +7,7 @@ use tenon_task::backend::Sink;
 use tenon_tekton::pod::Pod;
 
 /// The annotations without an effect, each with the consequence for the user.
-const IGNORED: [(&str, &str); 7] = [
-    ("tenon.dev/artifacts", "no artifacts are saved"),
-    ("tenon.dev/test-reports", "no test reports are read"),
+const IGNORED: [(&str, &str); 5] = [
     ("tenon.dev/cache", "tasks always run"),
     ("tenon.dev/inputs", "tasks always run, and see all files"),
     ("tenon.dev/cache-paths", "no directories are cached"),

@@ -6,6 +6,7 @@ pub use tenon_steps::codes::*;
 pub const AGENT_DATA_DIR: &str = "agent/data-dir"; // The agent cannot use its data directory.
 pub const AGENT_LENT_DIRECTORY: &str = "agent/lent-directory"; // The agent cannot check the owners of files in a local directory.
 pub const AGENT_NOEXEC: &str = "agent/noexec"; // The agent's directory is on a file system with the option `noexec`.
+pub const AGENT_REMOTE_FILES: &str = "agent/remote-files"; // The task has artifacts or test reports, which the agent cannot read from a remote Docker daemon.
 
 pub const INFRA_AGENT_FILES: &str = "infra/agent-files"; // The agent cannot create or remove the files of the attempt.
 pub const INFRA_CONTAINER_START: &str = "infra/container-start"; // The machine cannot start a container, for example because of its security policy.

@@ -1,8 +1,9 @@
 //! Marks runs that a Kubernetes cluster with Tekton executes as a whole. An annotation of the run
 //! or an option of the request selects this.
 
-use tenon_engine::Submission;
+use serde_json::Value;
 use tenon_engine::cluster_run::ConversionError;
+use tenon_engine::{Submission, artifacts};
 
 use super::RequestNotice;
 use super::error::{Error, Result};
@@ -11,6 +12,8 @@ use crate::codes;
 
 /// The annotation of a job as JSON. A script cannot match, because its quotes are escaped.
 const JOB_ANNOTATION: &str = r#""tenon.dev/job":"true""#;
+/// The annotations that name files which an agent must read.
+const FILE_ANNOTATIONS: [&str; 2] = [artifacts::ANNOTATION, "tenon.dev/test-reports"];
 
 /// Marks the run for execution on a Kubernetes cluster, if required. Returns an error if the run
 /// cannot be executed there. The engine rejects a run that is invalid on every backend.
@@ -37,6 +40,14 @@ pub(super) fn mark_for_cluster(
                    use another backend";
         return Err(Error::request("backend", codes::INVALID_FOR_CLUSTER, why.to_owned()));
     }
+    let run = object.as_ref().ok().and_then(|json| serde_json::from_str::<Value>(json).ok());
+    if let Some(name) = run.as_ref().and_then(find_declared_files) {
+        let why = format!(
+            "Tenon cannot read artifacts and test reports on a Kubernetes cluster: use another \
+             backend, or remove {name} and let a step upload the files"
+        );
+        return Err(Error::request("backend", codes::INVALID_FOR_CLUSTER, why));
+    }
     if let Err(ConversionError::Impossible(why)) = object {
         return Err(Error::request("backend", codes::INVALID_FOR_CLUSTER, why));
     }
@@ -46,4 +57,25 @@ pub(super) fn mark_for_cluster(
         )));
     }
     Ok(())
+}
+
+/// Returns the name of an annotation or param with which a part of a run declares artifacts or test
+/// reports.
+fn find_declared_files(part: &Value) -> Option<&'static str> {
+    let is_set = |value: &Value| match value {
+        Value::String(text) => !text.is_empty(),
+        Value::Array(paths) => !paths.is_empty(),
+        _ => false,
+    };
+    match part {
+        Value::Array(items) => items.iter().find_map(find_declared_files),
+        Value::Object(_) if part["name"] == artifacts::PARAM => {
+            (is_set(&part["value"]) || is_set(&part["default"])).then_some(artifacts::PARAM)
+        }
+        Value::Object(fields) => {
+            let own = FILE_ANNOTATIONS.into_iter().find(|key| is_set(&part["annotations"][*key]));
+            own.or_else(|| fields.values().find_map(find_declared_files))
+        }
+        _ => None,
+    }
 }

@@ -614,3 +614,24 @@ fn a_flag_requires_known_hosts_in_the_ssh_secrets_of_the_used_accounts() {
         assert_eq!(error_code(prepared(&asked).0), code, "{keys} {account}");
     }
 }
+
+#[test]
+fn a_run_with_artifacts_or_test_reports_is_not_sent_to_kubernetes() {
+    for (annotations, default, is_refused) in [
+        ("tenon.dev/artifacts: dist", "''", true),
+        ("tenon.dev/test-reports: junit.xml", "''", true),
+        ("", "dist", true),
+        ("", "''", false),
+    ] {
+        let text = format!(
+            "apiVersion: tekton.dev/v1\nkind: Task\nmetadata: {{name: t, annotations: {{{annotations}}}}}\n\
+             spec: {{params: [{{name: tenon-artifacts, default: {default}}}], steps: [{{image: x, script: ls}}]}}\n\
+             ---\napiVersion: tekton.dev/v1\nkind: PipelineRun\nmetadata: {{name: r}}\n\
+             spec: {{pipelineSpec: {{tasks: [{{name: a, taskRef: {{name: t}}}}]}}}}"
+        );
+        let request = RunRequest { for_cluster: Some(true), ..request(&text) };
+        let error = prepared(&request).0.err().map(|error| error.to_string());
+        let expected = is_refused.then_some(true);
+        assert_eq!(error.map(|text| text.contains("cannot read artifacts")), expected, "{text}");
+    }
+}

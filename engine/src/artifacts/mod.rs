@@ -15,6 +15,7 @@ use tenon_tekton::substitute::Replacements;
 use tenon_tekton::v1::ParamValue;
 
 use crate::taskrun::TaskRunState;
+use crate::test_summary::TEST_REPORTS;
 use crate::{AttemptId, Engine};
 pub use declaration::{ArtifactSpec, MAX_ARTIFACTS, MissingFiles, SaveCondition, parse};
 
@@ -73,6 +74,25 @@ impl Engine {
     }
 }
 
+/// Returns whether a TaskRun declares artifacts or test reports. Does not parse the declarations.
+pub(crate) fn has_artifacts_or_reports(task_run: &TaskRunState) -> bool {
+    let annotations = &task_run.object.metadata.annotations;
+    let is_set = |key: &str| annotations.get(key).is_some_and(|text| !text.is_empty());
+    let has_param = find_param(task_run).is_some_and(|value| match value {
+        ParamValue::String(text) => !text.is_empty(),
+        ParamValue::Array(paths) => !paths.is_empty(),
+        ParamValue::Object(_) => true,
+    });
+    is_set(ANNOTATION) || is_set(TEST_REPORTS) || has_param
+}
+
+/// Returns the value of the param [`PARAM`].
+fn find_param(task_run: &TaskRunState) -> Option<&ParamValue> {
+    let given = task_run.object.spec.params.iter().find(|param| param.name == PARAM);
+    let declared = task_run.resolved.spec.params.iter().find(|param| param.name == PARAM);
+    given.map(|param| &param.value).or(declared.and_then(|param| param.default.as_ref()))
+}
+
 /// See [`Engine::declared_artifacts`]. `budget` cannot be used for anything else afterwards.
 pub(crate) fn resolve_declarations(
     task_run: &TaskRunState,
@@ -116,9 +136,7 @@ fn parse_declarations(
     if let Some(text) = task_run.object.metadata.annotations.get(ANNOTATION) {
         specs = parse(text).map_err(|why| format!("invalid annotation {ANNOTATION}: {why}"))?;
     }
-    let given = task_run.object.spec.params.iter().find(|param| param.name == PARAM);
-    let declared = task_run.resolved.spec.params.iter().find(|param| param.name == PARAM);
-    let parsed = match given.map(|it| &it.value).or(declared.and_then(|it| it.default.as_ref())) {
+    let parsed = match find_param(task_run) {
         None => return Ok(specs),
         Some(ParamValue::String(text)) => parse(text),
         Some(ParamValue::Array(paths)) => parse(&paths.join("\n")),

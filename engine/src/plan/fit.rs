@@ -38,6 +38,8 @@ pub enum PlacementObstacle {
     Restore,
     /// The agent cannot save the changes of a task with separate workspaces.
     Layers,
+    /// The agent cannot read the artifacts and test reports of the attempt.
+    RemoteFiles,
     /// The agent cannot enforce the list of hosts of the attempt.
     HostList,
     /// The agent would ignore a field that restricts the steps of the attempt.
@@ -97,6 +99,9 @@ pub(super) fn check_static_constraints(
     }
     if requirements.saves_layers && agent.cannot_save_layers {
         return Err(PlacementObstacle::Layers);
+    }
+    if requirements.reads_files && agent.cannot_restore {
+        return Err(PlacementObstacle::RemoteFiles);
     }
     if requirements.limits_hosts && agent.cannot_limit_hosts {
         return Err(PlacementObstacle::HostList);

@@ -205,6 +205,10 @@ fn refusal_message(
         }
         PlacementObstacle::Volume => format!("{} not have the run's volume", choose("does", "do")),
         PlacementObstacle::Restore => "cannot restore workspaces".to_owned(),
+        PlacementObstacle::RemoteFiles => format!(
+            "{} a local Docker daemon for artifacts and test reports",
+            choose("needs", "need")
+        ),
         PlacementObstacle::HostList => {
             format!(
                 "{} a newer release, and local Docker or the backend containers, for a list of hosts",

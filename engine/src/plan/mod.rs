@@ -88,8 +88,8 @@ pub struct Agent {
     pub grants: Vec<HostPermission>,
     /// The reason why the agent does not accept new attempts. `None` if it accepts them.
     pub closed: Option<UnavailableReason>,
-    /// Whether the agent is unable to restore PersistentVolumeClaims from snapshots. It then cannot
-    /// run attempts whose files would have to be restored.
+    /// Whether the agent has no access to the files of its tasks, because its Docker daemon is remote.
+    /// It can then neither restore PersistentVolumeClaims, nor read artifacts and test reports.
     pub cannot_restore: bool,
     /// Whether the agent is unable to save only the changes of a claim, because of its release or its
     /// backend.

@@ -454,6 +454,7 @@ fn requirements_of(plan: &Plan, priority: u8) -> Requirements {
         saves_layers: false,
         limits_hosts: false,
         restricts_steps: false,
+        reads_files: false,
         store_use: crate::work::StoreUse::None,
         lost_on: BTreeSet::new(),
         affinity: required_terms(&template.affinity),

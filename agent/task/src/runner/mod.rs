@@ -113,6 +113,7 @@ async fn begin<C: Containers>(
         message: format!("the Pod specification of the TaskRun is invalid: {error}"),
     })?;
     let mut place = machine_context(containers, task, &pod).await;
+    check_readable_files(task, &pod, place.visible_files)?;
     let attempt = containers.attempt();
     let sources = attempt.sink.credential_sources();
     let resolved = external_secrets::resolve(&sources, task, attempt.cancel).await?;
@@ -157,6 +158,26 @@ async fn begin<C: Containers>(
     }
     plan.secrets.extend(masker.late_values());
     ran
+}
+
+/// Refuses a task that declares artifacts or test reports if the agent cannot read its files.
+fn check_readable_files(
+    task: &TaskInvocation,
+    pod: &Pod,
+    visible_files: VisibleFiles,
+) -> Result<(), Failure> {
+    let reports = pod.annotations.get(pod::TEST_REPORTS_ANNOTATION);
+    let has_files = !task.artifacts.is_empty() || reports.is_some_and(|paths| !paths.is_empty());
+    if !has_files || visible_files != VisibleFiles::Copies {
+        return Ok(());
+    }
+    let message = format!(
+        "artifacts and test reports cannot be read from a Docker daemon on another machine: use a \
+         local daemon or the backend containers, or remove the annotations tenon.dev/artifacts and \
+         tenon.dev/test-reports [{}]",
+        crate::codes::AGENT_REMOTE_FILES
+    );
+    Err(Failure::Refused { reason: "CreateContainerConfigError".to_owned(), message })
 }
 
 /// Logs an error of the span endpoints, because an attempt can run without them.
@@ -304,19 +325,19 @@ async fn report_files<C: Containers>(
     plan: &PodPlan,
     has_artifacts: bool,
 ) -> (inputs::Reports, Result<(), Failure>) {
-    let (attempt, visible_files) = (containers.attempt(), containers.visible_files());
+    let attempt = containers.attempt();
     let reads_files = !plan.test_reports.is_empty() || has_artifacts && !plan.artifacts.is_empty();
     let backend = match containers.user_source() {
         UserSource::Images(backend) if reads_files => Some(backend),
         _ => None,
     };
     let read = async {
-        let tested = test_reports::report_tests(attempt, plan, visible_files).await;
+        let tested = test_reports::report_tests(attempt, plan).await;
         let mut reports = inputs::Reports { tested, artifacts: Vec::new() };
         if !has_artifacts {
             return (reports, Ok(()));
         }
-        let saved = save_artifacts(attempt, plan, visible_files).await;
+        let saved = save_artifacts(attempt, plan).await;
         let saved = saved.map(|artifacts| reports.artifacts = artifacts);
         (reports, saved)
     };

@@ -25,7 +25,7 @@ use ulid::Ulid;
 
 use crate::clock::now_ms;
 use crate::mask::Masker;
-use crate::pod::{PodPlan, VisibleFiles};
+use crate::pod::PodPlan;
 use crate::running_attempt::Attempt;
 use crate::task_files::WritableMounts;
 
@@ -54,11 +54,7 @@ pub(crate) async fn before_steps(attempt: &Attempt<'_>, plan: &PodPlan) -> io::R
 
 /// Reads the test reports that an attempt has written, and sends their summary to the coordinators.
 /// Returns the summary, or `None` if the task declares no reports.
-pub(crate) async fn report_tests(
-    attempt: &Attempt<'_>,
-    plan: &PodPlan,
-    visible_files: VisibleFiles,
-) -> Option<Tested> {
+pub(crate) async fn report_tests(attempt: &Attempt<'_>, plan: &PodPlan) -> Option<Tested> {
     if plan.test_reports.is_empty() {
         return None;
     }
@@ -76,8 +72,6 @@ pub(crate) async fn report_tests(
     let masker = Masker::new(plan.secrets.iter().map(Vec::as_slice));
     let read = tokio::task::spawn_blocking(move || read_reports(&patterns, &files, masker)).await;
     let mut tested = read.unwrap_or_default();
-    // The agent cannot see the reports that steps write on another machine.
-    tested.incomplete &= visible_files != VisibleFiles::Copies || tested.failed > 0;
     for warning in &tested.warnings {
         // The warning can contain a file name from the step, which must not add a line.
         attempt.sink.note(&format!("warning: {}", warning.replace('\n', "\\n"))).await;

@@ -369,6 +369,7 @@ impl LeaderDuties {
                             (None, None, None);
                         requirements.saves_layers = false;
                         requirements.limits_hosts = false;
+                        requirements.reads_files = false;
                         requirements.cpu_millis = 0;
                         requirements.memory_bytes = 0;
                     }

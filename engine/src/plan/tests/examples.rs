@@ -458,3 +458,12 @@ fn an_agent_that_would_ignore_a_restriction_does_not_get_the_task() {
     assert_eq!(placed(&plan(&input)), [(1, "b")]);
     assert!(why(vec![older()], restricted()).contains("needs a newer release"));
 }
+
+#[test]
+fn a_task_with_artifacts_avoids_an_agent_whose_docker_daemon_is_remote() {
+    let with_artifacts = || Requirements { reads_files: true, ..needs() };
+    let remote = || Agent { cannot_restore: true, ..agent("a", 4, 0) };
+    let input = snapshot(vec![remote(), agent("b", 4, 3)], vec![waiting(1, with_artifacts())]);
+    assert_eq!(placed(&plan(&input)), [(1, "b")]);
+    assert!(why(vec![remote()], with_artifacts()).contains("needs a local Docker daemon"));
+}

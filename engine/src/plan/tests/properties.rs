@@ -124,6 +124,7 @@ fn attempts() -> impl Strategy<Value = Vec<WaitingAttempt>> {
                     saves_layers: false,
                     limits_hosts: false,
                     restricts_steps: false,
+                    reads_files: false,
                     store_use: crate::work::StoreUse::None,
                     node_selector: zone.map(label).into_iter().collect(),
                     images: BTreeSet::from_iter(images.into_iter().map(str::to_owned)),

@@ -65,10 +65,12 @@ impl Run {
         }
         let limits_hosts = task_run.pod().is_some_and(|pod| self.limits_hosts_of(pod));
         let restricts_steps = task_run.pod().is_some_and(restricts_steps);
-        if of_pod.claims.is_empty() && !limits_hosts && !restricts_steps {
+        let reads_files = crate::artifacts::has_artifacts_or_reports(task_run);
+        if of_pod.claims.is_empty() && !limits_hosts && !restricts_steps && !reads_files {
             return of_pod.clone();
         }
-        let mut needs = Requirements { limits_hosts, restricts_steps, ..of_pod.as_ref().clone() };
+        let mut needs =
+            Requirements { limits_hosts, restricts_steps, reads_files, ..of_pod.as_ref().clone() };
         let (mut own, mut copied) = (Vec::new(), Vec::new());
         for name in &of_pod.claims {
             let claim = self.find_claim(shared, name);
