@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use super::origins;
 use super::sim::*;
+use tenon_engine::artifacts::SavedArtifact;
 use tenon_engine::claims::Files;
 use tenon_engine::command::CancelMode;
 use tenon_engine::event::{Event, Kind, Status};
@@ -13,6 +14,7 @@ use tenon_engine::report::{Outcome, Report, StepEnd, Transfer, WorkspaceUse};
 use tenon_engine::rerun::Rerun;
 use tenon_engine::run_context::GENERATION;
 use tenon_engine::task_cache::CacheStatus;
+use tenon_engine::test_summary::TestSummary;
 use tenon_engine::{AttemptId, Command, RunId, Submission, Time, Work};
 use tenon_tekton::flags::ResultsFrom;
 
@@ -586,4 +588,34 @@ fn agents_compare_fingerprints_once_all_coordinators_know_them() {
         let attempt = sim.begins_on("next-a", "b");
         assert_eq!(sim.engine.cached_images(&attempt), Some(map(&[("tool", compared)])));
     }
+}
+
+#[test]
+fn a_cached_result_restores_its_artifacts_and_test_results() {
+    let run = |artifact: &str| {
+        let build = annotated(cached("a", json!({})), "tenon.dev/artifacts", artifact);
+        with_generation(GENERATION, run_of(vec![annotated(build, "tenon.dev/test-reports", "r")]))
+    };
+    let mut sim = Sim::with_export(run("app"));
+    let (first, time) = (sim.begins_on("pr-a", "a"), sim.now);
+    let snapshot = Some("files".to_owned());
+    let saved = vec![SavedArtifact { name: "a".into(), snapshot, ..SavedArtifact::default() }];
+    let tests = Box::new(TestSummary { passed: 3, ..TestSummary::default() });
+    sim.report(&first, Report::Tested { time, tests: tests.clone() });
+    let artifacts = saved.clone();
+    sim.report(&first, Report::ArtifactsSaved { time, artifacts, duration_ms: None });
+    sim.ends_with(&first, DIGEST, "one", Vec::new());
+    let kept = sim.engine.cached_results().flat_map(|result| result.snapshots());
+    assert_eq!(kept.map(|snapshot| &*snapshot.id).collect::<Vec<_>>(), ["files"]);
+
+    sim.next(number(8), "same", run("app"));
+    let second = sim.begins_on("same-a", "a");
+    assert_eq!(sim.engine.cached_artifacts(&second), saved);
+    sim.end(&second, Outcome::Known);
+    assert_eq!(sim.ended()[1].1, Some(CacheStatus::Hit));
+    assert_eq!(json!(sim.last_end().tests), json!(tests));
+
+    sim.next(number(9), "other", run("app, docs"));
+    let third = sim.begins_on("other-a", "a");
+    assert_eq!(sim.engine.cached_images(&third), Some(BTreeMap::new()), "no result fits");
 }

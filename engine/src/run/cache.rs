@@ -9,7 +9,7 @@ use crate::task_cache::attempt_state::LookupState;
 use crate::task_cache::recipe::TaskFingerprint;
 use crate::task_cache::{CacheChange, CachedResult, InputsUse, LookupResult, Snapshot};
 use crate::taskrun::{AttemptChange, Context, TaskRunState};
-use crate::{Time, codes};
+use crate::{AttemptId, Time, codes};
 
 impl Run {
     /// Calls `change` with the TaskRun that has this index.
@@ -85,6 +85,13 @@ impl Run {
             report.remove_cache_details();
         }
         report.limit_cache_details();
+        if let Report::ArtifactsSaved { artifacts, .. } = &*report
+            && let Some(ticket) = &mut self.task_runs[index].memo
+            && ticket.lookup == LookupState::Runs
+            && self.header.has_rules_of_generation_18()
+        {
+            ticket.artifacts.clone_from(artifacts);
+        }
         let Report::Ended { outcome, workspaces, directory_caches, inputs, .. } = report else {
             return;
         };
@@ -119,6 +126,17 @@ impl Run {
         if let (Some(left), Some(ticket)) = (left, &mut self.task_runs[index].memo) {
             ticket.left = Some(left);
         }
+    }
+
+    /// Returns the cached result with which an attempt ends if its agent confirms the images now.
+    pub(crate) fn confirmable_result(&self, attempt: &AttemptId) -> Option<&CachedResult> {
+        let index = *self.by_name.get(&attempt.task_run)?;
+        let task_run = &self.task_runs[index];
+        let ticket = task_run.memo.as_ref()?;
+        let is_valid = task_run.accepts_reports_of(attempt)
+            && ticket.lookup == LookupState::Runs
+            && self.claim_conflict(index, &ticket.fingerprint).is_none();
+        ticket.known.as_deref().filter(|_| is_valid)
     }
 
     /// Records the agent's report about the inputs of an attempt. A hit becomes an infrastructure
@@ -208,6 +226,7 @@ impl Run {
         ticket.candidates.clear();
         ticket.inputs = None;
         ticket.miss = None;
+        ticket.artifacts.clear();
         self.memo_acts.extend(ticket.made.take().map(CacheChange::Remembers));
         if matches!(lookup, LookupState::Waits | LookupState::Runs) {
             self.memo_acts.push(CacheChange::Leaves(index, ticket.fingerprint.key.clone()));

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::recipe::TaskFingerprint;
 use super::{CacheStatus, CacheUse, CachedResult, InputsUse, Snapshot};
 use crate::Time;
+use crate::artifacts::SavedArtifact;
 
 /// How the latest attempt of a TaskRun uses the cache of task results.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -40,6 +41,9 @@ pub(crate) struct AttemptCacheState {
     /// why there are no such snapshots.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) left: Option<Result<BTreeMap<String, Snapshot>, String>>,
+    /// The artifacts that the attempt has saved on its current agent, if its result may be cached.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) artifacts: Vec<SavedArtifact>,
     /// The result of this attempt, which the engine adds to the cache at the end of the current
     /// command.
     #[serde(skip)]
@@ -79,6 +83,7 @@ impl AttemptCacheState {
             inputs: None,
             miss: None,
             left: None,
+            artifacts: Vec::new(),
             made: None,
             told: None,
         }

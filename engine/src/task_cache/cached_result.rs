@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::{InputsKey, TaskTraits};
+use crate::artifacts::SavedArtifact;
 use crate::report::StepEnd;
+use crate::test_summary::TestSummary;
 use crate::{RunId, Time};
 
 /// The time after which an unused result is removed, in milliseconds: 30 days.
@@ -66,7 +68,14 @@ pub struct CachedResult {
     pub bytes: u64,
     /// The files that the task left in its writable workspaces, by the names of the volumes. For a
     /// task that declares its inputs, these are the snapshots of [`super::InputsUse::snapshots`].
+    /// The snapshots of `artifacts` are here too, with names that no volume can have.
     pub workspaces: BTreeMap<String, Snapshot>,
+    /// The artifacts of a task without declared inputs.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) artifacts: Vec<SavedArtifact>,
+    /// The summary of the test reports of a task without declared inputs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) tests: Option<Box<TestSummary>>,
     /// The bases of the snapshots in `workspaces`, by the names of the volumes.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) bases: BTreeMap<String, SnapshotBase>,

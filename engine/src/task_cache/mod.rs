@@ -10,6 +10,9 @@
 //! for such an image, the attempt is sent to an agent, which compares the image before it creates a
 //! container ([`Engine::cached_images`]).
 //!
+//! A result with artifacts takes the same way. They are then recorded like those of any attempt, and
+//! count towards the same limits ([`Engine::cached_artifacts`]).
+//!
 //! Tasks that declare their inputs never wait for each other, and are always looked up by an agent
 //! ([`InputsRequest`]).
 //!
@@ -33,6 +36,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::artifacts::SavedArtifact;
 use crate::event_buffer::EventBuffer;
 use crate::run::Run;
 use crate::{AttemptId, Engine, RunId, StateError, Time};
@@ -265,7 +269,9 @@ impl TaskCache {
         // of the task itself. It is therefore accepted even if the run refreshes the cache.
         let is_fresh = known.as_ref().is_some_and(|known| known.placed > ticket.asked);
         let known = known.filter(|_| is_fresh || !ticket.refreshes);
-        if let Some(known) = known.filter(|known| is_fresh || known.has_digests()) {
+        let needs_no_agent =
+            |known: &&CachedResult| (is_fresh || known.has_digests()) && known.artifacts.is_empty();
+        if let Some(known) = known.filter(needs_no_agent) {
             let mut taken = Box::new(known.clone());
             taken.record_use(now);
             self.known.change(&key, |known| known.record_use(now));
@@ -273,7 +279,7 @@ impl TaskCache {
         }
         self.holders.insert(fingerprint.key.clone(), (asker, name.to_owned()));
         let known = self.known.get(&key);
-        let known = known.filter(|known| !ticket.refreshes && known.is_usable(now));
+        let known = known.filter(|known| (is_fresh || !ticket.refreshes) && known.is_usable(now));
         let known = known.cloned().map(Box::new);
         LookupResult::Runs(fingerprint, known)
     }
@@ -345,6 +351,7 @@ impl Engine {
             if let Some(ticket) = &mut run.task_runs[index].memo {
                 ticket.candidates = candidates;
                 ticket.miss = miss;
+                ticket.artifacts.clear();
             }
         });
     }
@@ -386,6 +393,13 @@ impl Engine {
         let known = ticket.known.as_ref().map(|known| known.image_identities());
         matches!(ticket.lookup, LookupState::Runs | LookupState::Compares)
             .then(|| known.unwrap_or_default())
+    }
+
+    /// Returns the artifacts that an attempt gets if its agent reports
+    /// [`Outcome::Known`](crate::report::Outcome::Known). The caller must report them as saved first.
+    pub fn cached_artifacts(&self, attempt: &AttemptId) -> &[SavedArtifact] {
+        let known = self.runs.get(&attempt.run).and_then(|run| run.confirmable_result(attempt));
+        known.map_or(&[][..], |known| &known.artifacts)
     }
 
     /// Returns all cached results, sorted by key.

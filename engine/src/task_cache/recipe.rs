@@ -27,9 +27,10 @@ use tenon_tekton::v1::{Param, ParamValue, TaskRun, TaskSpec, WorkspaceBinding};
 use super::inputs::has_files;
 use super::{CachedResult, HIDDEN_SECRET_MARK, TaskTraits};
 use crate::VerifiedOrigin;
+use crate::artifacts::{ArtifactSpec, has_artifacts_or_reports};
 use crate::claims::Files;
 use crate::claims::claim_key;
-use crate::declared_paths::CLEAN_COPY;
+use crate::declared_paths::{CLEAN_COPY, resolve_entries};
 use crate::ids::hash;
 use crate::run::Run;
 use crate::shared::SharedClaims;
@@ -207,7 +208,13 @@ impl Run {
         }
         if has_inputs {
             counts["inputs"] = json!(inputs);
-            counts["outputs"] = declared_outputs(task_run, &self.materials.budget)?;
+            counts["outputs"] = json!([
+                declared_artifacts(task_run, &self.materials.budget)?,
+                annotations.get(TEST_REPORTS)
+            ]);
+        }
+        if self.header.has_rules_of_generation_18() && has_artifacts_or_reports(task_run) {
+            counts["restoredOutputs"] = self.restored_outputs(task_run, has_inputs)?;
         }
         let has_cache_paths = counts.get("cachePaths").is_some();
         let counts = counts.to_string();
@@ -229,6 +236,26 @@ impl Run {
         fingerprint.traits =
             traits.map(|it| Box::new(TaskTraits { project, scope, main_scope, ..it }));
         Ok(fingerprint)
+    }
+
+    /// Returns the declarations of the artifacts and test reports that a hit must restore.
+    fn restored_outputs(
+        &self,
+        task_run: &TaskRunState,
+        has_inputs: bool,
+    ) -> Result<serde_json::Value, String> {
+        let budget = &self.materials.budget;
+        // The key of a task with declared inputs already contains its artifacts.
+        let artifacts = if has_inputs { Vec::new() } else { declared_artifacts(task_run, budget)? };
+        if self.header.is_local() && !artifacts.is_empty() {
+            return Err("a local run only caches artifacts if the task declares its inputs".into());
+        }
+        let reports = task_run.object.metadata.annotations.get(TEST_REPORTS);
+        let resolved = reports
+            .filter(|paths| paths.contains("$("))
+            .map(|paths| budget.with_temporary(|budget| resolve_entries(task_run, paths, budget)));
+        let resolved = resolved.transpose().map_err(|exceeded| exceeded.to_string())?;
+        Ok(json!([artifacts, reports, resolved.transpose()?]))
     }
 
     /// Returns whether a TaskRun with this fingerprint changes its own copy of a claim.
@@ -321,14 +348,17 @@ fn remove_source(volume: &mut Volume) {
         Some(PersistentVolumeClaimVolumeSource { read_only, ..Default::default() });
 }
 
-/// Returns the artifacts and test reports of a task, which a hit with declared inputs restores.
-fn declared_outputs(task_run: &TaskRunState, budget: &Budget) -> Result<serde_json::Value, String> {
+/// Returns the artifacts of a task, and charges the budget for hashing them.
+fn declared_artifacts(
+    task_run: &TaskRunState,
+    budget: &Budget,
+) -> Result<Vec<ArtifactSpec>, String> {
     let resolved = budget.with_temporary(|it| crate::artifacts::resolve_declarations(task_run, it));
     let artifacts = resolved.map_err(|exceeded| exceeded.to_string())??;
     let size = budget.charge_reading(&artifacts);
     let charged = size.and_then(|size| budget.charge_operations(size * OPERATIONS_PER_HASHED_BYTE));
     charged.map_err(|exceeded| exceeded.to_string())?;
-    Ok(json!([artifacts, task_run.object.metadata.annotations.get(TEST_REPORTS)]))
+    Ok(artifacts)
 }
 
 /// Returns the names in the annotation [`IGNORE`], which do not affect the cache key.

@@ -164,6 +164,11 @@ impl TaskRunState {
             }
             step.end = end.map(|end| (time, end));
         }
+        if let Some(tests) = &known.tests
+            && ctx.materials.budget.charge(tests).is_ok()
+        {
+            self.attempt.tests = Some(tests.clone());
+        }
         if let Err(exceeded) = ctx.materials.budget.check()
             && has_limits
         {
@@ -240,7 +245,13 @@ impl TaskRunState {
         ticket: &AttemptCacheState,
     ) -> Result<(BTreeMap<String, Snapshot>, Option<InputsKey>), String> {
         if !ticket.fingerprint.has_inputs {
-            return Ok((ticket.left.clone().unwrap_or_else(|| Ok(BTreeMap::new()))?, None));
+            let mut snapshots = ticket.left.clone().unwrap_or_else(|| Ok(BTreeMap::new()))?;
+            for (index, artifact) in ticket.artifacts.iter().enumerate() {
+                let Some(id) = artifact.snapshot.clone() else { continue };
+                snapshots
+                    .insert(format!("artifact/{index}"), Snapshot { id, bytes: artifact.bytes });
+            }
+            return Ok((snapshots, None));
         }
         let Some(inputs) = &ticket.inputs else {
             let agent = self.attempt.agent.as_deref().unwrap_or_default();
@@ -290,7 +301,13 @@ impl TaskRunState {
             ..end.clone()
         });
         let steps: Vec<StepEnd> = steps.collect();
-        let text = serde_json::to_string(&steps).map_err(|error| error.to_string())?;
+        let mut text = serde_json::to_string(&steps).map_err(|error| error.to_string())?;
+        // With declared inputs, the agent stores the reports together with the files.
+        let has_reports = inputs.is_none() && ctx.header.has_rules_of_generation_18();
+        let tests = self.attempt.tests.clone().filter(|_| has_reports);
+        if tests.is_some() || !ticket.artifacts.is_empty() {
+            text += &json!([tests, ticket.artifacts]).to_string();
+        }
         if text.contains(HIDDEN_SECRET_MARK) {
             return Err("the results contain a part of a Secret".to_owned());
         }
@@ -322,6 +339,8 @@ impl TaskRunState {
             steps,
             bytes,
             workspaces,
+            artifacts: ticket.artifacts.clone(),
+            tests,
             bases: if has_bases { self.snapshot_bases(ticket) } else { BTreeMap::new() },
             has_namespace_limits,
             lost: std::collections::BTreeSet::new(),

@@ -293,7 +293,12 @@ async fn end<C: Containers>(
     mut ran: Result<(), Failure>,
 ) -> Outcome {
     let has_artifacts = matches!(ran, Ok(()) | Err(Failure::Stopped));
-    let (reports, saved) = report_files(&containers, plan, has_artifacts).await;
+    let (reports, saved) = if matches!(ran, Err(Failure::Known)) {
+        // No step has run, and the cached result has its own reports.
+        (inputs::Reports { tested: None, artifacts: Vec::new() }, Ok(()))
+    } else {
+        report_files(&containers, plan, has_artifacts).await
+    };
     ran = ran.and(saved);
     let kept = containers.end(&backend_plan(plan), &ran).await;
     let applied = inputs::after_steps(&containers, plan, ran.is_ok(), reports).await;

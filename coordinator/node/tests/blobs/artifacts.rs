@@ -4,7 +4,9 @@
 use serde_json::{Value, json};
 use tenon_engine::Time;
 use tenon_proto::agent::v1::report::What;
-use tenon_proto::agent::v1::{ArtifactsSaved, Hello, SavedArtifact, claim_use};
+use tenon_proto::agent::v1::{
+    ArtifactsSaved, Ended, Hello, Known, Ran, SavedArtifact, StepEnded, claim_use, ended,
+};
 use tenon_replica::artifacts::LimitChanges;
 use tenon_replica::command::{ArtifactChange, ChangeArtifacts};
 use tokio::time::Instant;
@@ -186,5 +188,47 @@ async fn a_rerun_has_the_files_and_artifacts_of_its_kept_tasks() {
     assert_eq!(claim.owner, rerun);
     let artifacts = list(node, &format!("?run={rerun}")).await;
     assert_eq!((artifacts.len(), &artifacts[0]["name"]), (1, &json!("made")));
+    stop(&mut nodes).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cached_result_keeps_its_artifact_and_restores_it_within_the_limits() {
+    let (mut nodes, dir) = (cluster_with(1, at_once).await, workspace());
+    let node = &nodes[0];
+    let hello = Hello { protocol: 2, ..hello("a1", "LIFE1") };
+    let mut agent = TestAgent::dial(&node.url, hello).await.unwrap();
+    let snapshot = save_snapshot(node, dir.path()).await;
+    let annotations =
+        "annotations: {tenon.dev/cache: 'true', tenon.dev/artifacts: '{name: app, path: a}'}";
+    let manifest = TASK_RUN.replace("labels: {tier: web}", annotations);
+    let mut run_and_remove = async |outcome: ended::Outcome, status: &str| {
+        assert_eq!(node.post("/v1/runs", json!({"manifest": manifest})).await.status, 201);
+        let attempt = next_start(&mut agent).await.attempt.unwrap();
+        if matches!(outcome, ended::Outcome::Ran(_)) {
+            agent.begin(&attempt).await;
+            let (step, image_id) = ("say".to_owned(), format!("sha256:{}", "b".repeat(64)));
+            let end = StepEnded { step, image_id, ..StepEnded::default() };
+            agent.report(&attempt, What::StepEnded(end)).await;
+            let artifacts = vec![artifact("app", &snapshot, 100)];
+            let saved = ArtifactsSaved { artifacts, duration_ms: None };
+            agent.report(&attempt, What::ArtifactsSaved(saved)).await;
+        }
+        let end = Ended { outcome: Some(outcome), ..Ended::default() };
+        agent.report(&attempt, What::Ended(end)).await;
+        node.wait_for_run_status(&attempt.run_id, status).await;
+        let listed = list(node, &format!("?run={}", attempt.run_id)).await;
+        node.ask("DELETE", &format!("/v1/runs/{}", attempt.run_id), &Value::Null).await;
+        listed[0].clone()
+    };
+    run_and_remove(ended::Outcome::Ran(Ran {}), "succeeded").await;
+    delete_unneeded_chunks(&nodes).await;
+    assert_restorable(node, snapshot, dir.path()).await;
+
+    let restored = run_and_remove(ended::Outcome::Known(Known {}), "succeeded").await;
+    assert_eq!(restored["snapshot"], snapshot.to_string());
+
+    node.post("/v1/artifact-storage", json!({"maxNamespaceBytes": 50})).await;
+    let refused = run_and_remove(ended::Outcome::Known(Known {}), "failed").await;
+    assert!(text(&refused["problem"]).contains("50 B"), "{refused}");
     stop(&mut nodes).await;
 }

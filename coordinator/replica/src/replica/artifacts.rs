@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use tenon_engine::artifacts::SavedArtifact;
-use tenon_engine::{AttemptId, RunId, Time};
+use tenon_engine::report::Outcome;
+use tenon_engine::{AttemptId, Report, RunId, Time};
 use tenon_history::{RunFile, Store};
 use tenon_journal::output::format_size;
 use tenon_store::prefix;
@@ -148,6 +149,30 @@ impl Replica {
             store.put(attempt.run, RunFile::Artifacts, &records)?;
         }
         Ok(())
+    }
+
+    /// Records the artifacts of the cached result that `report` confirms, if there are any. Returns
+    /// the report about them, which the engine needs first.
+    pub(super) fn restore_artifacts(
+        &mut self,
+        time: Time,
+        attempt: &AttemptId,
+        report: &Report,
+    ) -> Result<Option<Report>> {
+        let Report::Ended { outcome: Outcome::Known, time: ended, .. } = report else {
+            return Ok(None);
+        };
+        let mut artifacts = self.engine.cached_artifacts(attempt).to_vec();
+        let Some(pod) = self.engine.pod(attempt).filter(|_| !artifacts.is_empty()) else {
+            return Ok(None);
+        };
+        if let Err(problem) = self.check_artifact_count(attempt.run, &pod.namespace) {
+            for artifact in &mut artifacts {
+                (artifact.snapshot, artifact.problem) = (None, Some(problem.clone()));
+            }
+        }
+        self.add_artifacts(time, attempt, &mut artifacts)?;
+        Ok(Some(Report::ArtifactsSaved { time: *ended, artifacts, duration_ms: None }))
     }
 
     /// Removes the files from a new artifact if they exceed a limit. Parallel tasks may have used up

@@ -24,6 +24,8 @@ fn result(namespace: &str, number: i64, bytes: u64) -> CachedResult {
         steps: Vec::new(),
         bytes: 1,
         workspaces: [("w".to_owned(), snapshot)].into(),
+        artifacts: Vec::new(),
+        tests: None,
         bases: BTreeMap::new(),
         has_namespace_limits: true,
         lost: BTreeSet::new(),

@@ -110,6 +110,11 @@ impl ApplyContext<'_> {
         if let (true, Report::ArtifactsSaved { artifacts, .. }) = (next, &mut report) {
             replica.add_artifacts(time, &attempt, artifacts)?;
         }
+        if next && let Some(restored) = replica.restore_artifacts(time, &attempt, &report)? {
+            let restored =
+                EngineCommand::Report { time, attempt: attempt.clone(), report: restored };
+            replica.apply_to_engine(index, restored, effects)?;
+        }
         if let (true, Report::DirectoryCachesSaved { caches, .. }) = (next, &report) {
             replica.save_directory_caches(time, (&attempt, &agent), caches)?;
         }
