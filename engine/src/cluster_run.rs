@@ -258,7 +258,11 @@ impl Submission {
             for before in &kept {
                 let name = &before.name;
                 let reason = &keep[name].reason;
-                with.set(format!("tasks.{name}.status"), "Succeeded");
+                let status = if keep[name].has_failed() { "Failed" } else { "Succeeded" };
+                with.set(format!("tasks.{name}.status"), status);
+                if keep[name].has_failed() {
+                    with.set("tasks.status", status);
+                }
                 with.set(format!("tasks.{name}.reason"), reason.clone());
                 with.set(format!("tasks.{name}.matrix.length"), runs(name).len().to_string());
             }

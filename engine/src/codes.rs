@@ -28,6 +28,7 @@ pub const QUOTA_CPU: &str = "quota/cpu"; // The task waits for the CPU quota of 
 pub const QUOTA_MEMORY: &str = "quota/memory"; // The task waits for the memory quota of its namespace.
 pub const QUOTA_TASKS: &str = "quota/tasks"; // The task waits for its namespace's quota of running tasks.
 pub const RERUN_KEPT: &str = "rerun/kept"; // The task does not run again, because it succeeded in the earlier run.
+pub const RERUN_KEPT_FAILURE: &str = "rerun/kept-failure"; // The task's ignored failure stays, because a successful task would have to run again with it.
 pub const RERUN_NOT_OVER: &str = "rerun/not-over"; // The run has not ended.
 pub const RERUN_ON_CLUSTER: &str = "rerun/on-cluster"; // Only `finally` tasks failed, and a Kubernetes cluster cannot run them alone.
 pub const RERUN_SUCCEEDED: &str = "rerun/succeeded"; // The run has no failed tasks.

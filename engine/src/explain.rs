@@ -254,7 +254,7 @@ impl Run {
         let mut status = None;
         let (state, message) = if let Some(kept) = &task.kept {
             status = Some(Status::Skipped);
-            (TaskState::Kept, format!("succeeded in run {}, and does not run again", kept.ran_in))
+            (TaskState::Kept, format!("{}, and does not run again", kept.skip_message()))
         } else if let Some(finish) = &task.finish {
             let ended = if finish.succeeded { Status::Succeeded } else { Status::Failed };
             // If a failure has cancelled the other TaskRuns, it is the outcome of the task.

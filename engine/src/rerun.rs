@@ -5,9 +5,13 @@
 //! in `status.skippedTasks` with the same reason. `finally` tasks always run again.
 //!
 //! Of a matrix that has not succeeded, the successful rows are kept, unless a dependency runs again.
+//! A task with an ignored failure can be kept too, and then counts as failed.
 
 mod files;
+mod identity;
+mod ignored_failures;
 mod rows;
+mod shared_claims;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,8 +25,9 @@ use tenon_tekton::v1::{CustomRun, PipelineRun, TaskRun, TaskRunResult};
 use crate::claims::Claim;
 use crate::command::{RunObject, Submission};
 use crate::custom::CustomKind;
-use crate::{Event, Kind, RunId, codes};
+use crate::{Event, Kind, RunId, Time, codes};
 pub use files::{FileHistory, StartFiles, is_read_only};
+pub use identity::Identity;
 pub use rows::{KeptRows, RowSource};
 
 /// Tekton's label with the name of the PipelineTask that a TaskRun belongs to.
@@ -30,14 +35,18 @@ const PIPELINE_TASK: &str = "tekton.dev/pipelineTask";
 
 /// The text before the run ID in the message of a kept task's event.
 pub(crate) const KEPT_MESSAGE_PREFIX: &str = "succeeded in run ";
+/// The same for a task with an ignored failure.
+const KEPT_FAILURE_PREFIX: &str = "had an ignored failure in run ";
 
 impl Event {
-    /// If the event reports that a rerun keeps a task or row, returns the run in which it succeeded.
+    /// If the event reports that a rerun keeps a task or row, returns the run that executed it.
     pub fn kept_from(&self) -> Option<RunId> {
-        if self.kind != Kind::TaskSkip || self.reason.as_deref() != Some(codes::RERUN_KEPT) {
-            return None;
-        }
-        self.message.as_deref()?.strip_prefix(KEPT_MESSAGE_PREFIX)?.parse().ok()
+        let prefix = match (self.kind, self.reason.as_deref()?) {
+            (Kind::TaskSkip, codes::RERUN_KEPT) => KEPT_MESSAGE_PREFIX,
+            (Kind::TaskSkip, codes::RERUN_KEPT_FAILURE) => KEPT_FAILURE_PREFIX,
+            _ => return None,
+        };
+        self.message.as_deref()?.strip_prefix(prefix)?.parse().ok()
     }
 }
 
@@ -49,8 +58,8 @@ pub struct Rerun {
     /// The first run of the chain, if the earlier run is itself a rerun.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub first: Option<RunId>,
-    /// The tasks that succeeded in the earlier run and do not run again, by name. Unknown names and
-    /// names of `finally` tasks are ignored.
+    /// The tasks that do not run again, by name. Unknown names and names of `finally` tasks are
+    /// ignored.
     #[serde(default)]
     pub keep: BTreeMap<String, KeptTask>,
     /// The matrix tasks of which only some rows run again, by name. They are not in `keep`.
@@ -60,9 +69,13 @@ pub struct Rerun {
     /// rerun starts with new claims.
     #[serde(default)]
     pub claims: Option<Claims>,
+    /// The identity that the tasks see. `None` if it is the rerun's own, because nothing is kept or
+    /// the run is delegated to Kubernetes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub identity: Option<Identity>,
 }
 
-/// A task that succeeded in an earlier run and does not run again.
+/// A task of an earlier run that does not run again.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct KeptTask {
     /// The run that actually executed the task. In a chain of reruns, this may be older than the
@@ -73,6 +86,19 @@ pub struct KeptTask {
     /// The TaskRuns that the task had in the earlier run. If the task has a matrix, they are in the
     /// order of its combinations.
     pub task_runs: Vec<KeptTaskRun>,
+}
+
+impl KeptTask {
+    /// Returns the reason with which the task is skipped.
+    pub(crate) fn skip_reason(&self) -> &'static str {
+        if self.has_failed() { codes::RERUN_KEPT_FAILURE } else { codes::RERUN_KEPT }
+    }
+
+    /// Returns the text that says how and where the task has ended.
+    pub(crate) fn skip_message(&self) -> String {
+        let prefix = if self.has_failed() { KEPT_FAILURE_PREFIX } else { KEPT_MESSAGE_PREFIX };
+        format!("{prefix}{}", self.ran_in)
+    }
 }
 
 /// A TaskRun of an earlier run, whose results a rerun uses.
@@ -86,6 +112,12 @@ pub struct KeptTaskRun {
     /// [`KeptTask::ran_in`] as the identity of the TaskRun.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source: Option<RowSource>,
+    /// Whether the TaskRun has an ignored failure.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_failed: bool,
+    /// The end of the TaskRun, in whole seconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ended: Option<Time>,
 }
 
 /// The PersistentVolumeClaims of an earlier run, whose files a rerun uses.
@@ -142,7 +174,13 @@ impl Rerun {
 
     /// Creates a rerun that repeats all tasks and starts with new PersistentVolumeClaims.
     pub fn whole(of: RunId) -> Rerun {
-        Rerun { of, first: None, keep: BTreeMap::new(), rows: BTreeMap::new(), claims: None }
+        let (keep, rows) = (BTreeMap::new(), BTreeMap::new());
+        Rerun { of, first: None, keep, rows, claims: None, identity: None }
+    }
+
+    /// Returns whether any task or row does not run again.
+    pub fn keeps_anything(&self) -> bool {
+        !self.keep.is_empty() || !self.rows.is_empty()
     }
 
     /// Returns the runs that executed the kept tasks and rows.
@@ -172,7 +210,8 @@ impl Rerun {
 
     /// Creates a rerun of only the failed tasks and their dependents. `submission` and `objects`
     /// are the earlier run's submission and its final objects from [`crate::Engine::objects`].
-    /// [`FileHistory::select_files`] adds the files of its claims.
+    /// It keeps the ignored failures. [`FileHistory::select_files`] repeats them if possible, and adds
+    /// the files of the claims.
     pub fn from_failed(submission: &Submission, objects: &[Object]) -> Result<Rerun, RerunError> {
         let Some(Object::PipelineRun(run)) = objects.first() else {
             return Err(match submission.run {
@@ -194,6 +233,11 @@ impl Rerun {
         });
         let mut rerun = Rerun::with_kept_tasks(submission, run, objects);
         if submission.delegated {
+            // Kubernetes gives each run its own name and UID.
+            if submission.reads_run_name_or_uid() {
+                return Ok(Rerun::whole(submission.run_id));
+            }
+            rerun.repeat_ignored_failures(objects);
             let (spec, keep) = (status.pipeline_spec.as_ref(), &rerun.keep);
             if spec.is_some_and(|spec| spec.tasks.iter().all(|it| keep.contains_key(&it.name))) {
                 return Err(RerunError::Cluster);
@@ -201,14 +245,19 @@ impl Rerun {
             // The volumes on the Kubernetes cluster were deleted with the run.
             return Ok(rerun);
         }
+        // In the reruns of older releases, kept and repeated tasks saw different identities.
+        if earlier.is_some_and(|rerun| rerun.keeps_anything() && rerun.identity.is_none()) {
+            return Ok(Rerun::whole(submission.run_id));
+        }
         rerun.claims = Some(claims);
+        rerun.identity = Some(Identity::after(submission, run));
         Ok(rerun)
     }
 
-    /// Creates a rerun without claims. It keeps a task or row if it succeeded and none of its
-    /// dependencies runs again. `finally` tasks never qualify.
+    /// Creates a rerun without claims. It keeps a task or row if it succeeded or its failure is
+    /// ignored, and none of its dependencies runs again. `finally` tasks never qualify.
     fn with_kept_tasks(submission: &Submission, run: &PipelineRun, objects: &[Object]) -> Rerun {
-        let mut keep = succeeded(submission.run_id, run, objects);
+        let mut keep = find_completed(submission.run_id, run, objects);
         if submission.delegated {
             for object in objects {
                 if let Object::TaskRun(task_run) = object
@@ -243,8 +292,7 @@ impl Rerun {
     /// Removes `tasks` from `keep`. Also removes the `finally` tasks, and the dependents of all tasks
     /// that run again, from `keep` and `rows`.
     fn remove_with_dependents(&mut self, run: &PipelineRun, tasks: &BTreeSet<String>) {
-        let spec = run.status.as_ref().and_then(|status| status.pipeline_spec.as_ref());
-        let Some(graph) = spec.and_then(|spec| Graph::build(&spec.tasks).ok()) else {
+        let Some(graph) = build_graph(run) else {
             self.rows.clear();
             return self.keep.clear();
         };
@@ -260,6 +308,11 @@ impl Rerun {
             .retain(|name, _| with_same_inputs.contains(name.as_str()) && !tasks.contains(name));
         self.rows.retain(|name, _| with_same_inputs.contains(name.as_str()));
     }
+}
+
+/// Returns the dependencies between the tasks of an ended run, without its `finally` tasks.
+fn build_graph(run: &PipelineRun) -> Option<Graph> {
+    Graph::build(&run.status.as_ref()?.pipeline_spec.as_ref()?.tasks).ok()
 }
 
 /// Returns the TaskRuns among the objects of a run, each with the task of the outermost Pipeline to
@@ -310,48 +363,76 @@ pub fn has_volume(task_run: &TaskRun) -> bool {
     })
 }
 
-/// Returns the conditions and the results of the objects of a run, by name.
-fn find_ends(objects: &[Object]) -> BTreeMap<&str, (&[Condition], &[TaskRunResult])> {
+/// The final state of a TaskRun, CustomRun or PipelineRun.
+struct End<'a> {
+    condition: &'a Condition,
+    results: &'a [TaskRunResult],
+    time: Option<&'a str>,
+}
+
+impl End<'_> {
+    fn has_succeeded(&self) -> bool {
+        self.condition.status == "True"
+    }
+
+    fn to_kept(&self, name: &str) -> KeptTaskRun {
+        let ended = self.time.and_then(|time| time.parse::<jiff::Timestamp>().ok());
+        KeptTaskRun {
+            name: name.to_owned(),
+            results: self.results.to_vec(),
+            source: None,
+            has_failed: !self.has_succeeded(),
+            ended: ended.map(|time| Time(time.as_millisecond())),
+        }
+    }
+}
+
+/// Returns the final states of the objects of a run, by name.
+fn find_ends(objects: &[Object]) -> BTreeMap<&str, End<'_>> {
     objects
         .iter()
-        .filter_map(|object| match object {
-            Object::TaskRun(run) => {
-                let status = run.status.as_ref()?;
-                Some((run.metadata.name.as_str(), (&*status.conditions, &*status.results)))
-            }
-            Object::PipelineRun(run) => {
-                let status = run.status.as_ref()?;
-                Some((run.metadata.name.as_str(), (&*status.conditions, &[][..])))
-            }
-            Object::CustomRun(run) => {
-                let status = run.status.as_ref()?;
-                Some((run.metadata.name.as_str(), (&*status.conditions, &*status.results)))
-            }
-            _ => None,
+        .filter_map(|object| {
+            let (conditions, results, time) = match object {
+                Object::TaskRun(run) => {
+                    let status = run.status.as_ref()?;
+                    (&status.conditions, &*status.results, &status.completion_time)
+                }
+                Object::PipelineRun(run) => {
+                    let status = run.status.as_ref()?;
+                    (&status.conditions, &[][..], &status.completion_time)
+                }
+                Object::CustomRun(run) => {
+                    let status = run.status.as_ref()?;
+                    (&status.conditions, &*status.results, &status.completion_time)
+                }
+                _ => return None,
+            };
+            let end = End { condition: conditions.first()?, results, time: time.as_deref() };
+            Some((object.metadata()?.name.as_str(), end))
         })
         .collect()
 }
 
-/// Returns the tasks that succeeded in the earlier run, by name. All TaskRuns of such a task
-/// succeeded.
-fn succeeded(id: RunId, run: &PipelineRun, objects: &[Object]) -> BTreeMap<String, KeptTask> {
+/// Returns the tasks of the earlier run whose TaskRuns have all succeeded or have an ignored failure,
+/// by name.
+fn find_completed(id: RunId, run: &PipelineRun, objects: &[Object]) -> BTreeMap<String, KeptTask> {
     let ends = find_ends(objects);
+    let optional = ignored_failures::find_optional_tasks(run);
     let mut found: BTreeMap<String, Option<KeptTask>> = BTreeMap::new();
     for child in run.status.iter().flat_map(|status| &status.child_references) {
         let entry = found
             .entry(child.pipeline_task_name.clone())
             .or_insert_with(|| Some(KeptTask { ran_in: id, ..KeptTask::default() }));
-        let succeeded = ends.get(child.name.as_str()).and_then(|(conditions, results)| {
-            let condition = conditions.first()?;
-            (condition.status == "True").then_some((results, condition))
+        let is_optional = optional.contains(child.pipeline_task_name.as_str());
+        let end = ends.get(child.name.as_str()).filter(|end| {
+            end.has_succeeded() || is_optional && ignored_failures::is_own_failure(end.condition)
         });
-        match (entry.as_mut(), succeeded) {
-            (Some(task), Some((results, condition))) => {
-                if task.task_runs.is_empty() {
-                    task.reason.clone_from(&condition.reason);
+        match (entry.as_mut(), end) {
+            (Some(task), Some(end)) => {
+                if task.task_runs.is_empty() || !(end.has_succeeded() || task.has_failed()) {
+                    task.reason.clone_from(&end.condition.reason);
                 }
-                let name = child.name.clone();
-                task.task_runs.push(KeptTaskRun { name, results: results.to_vec(), source: None });
+                task.task_runs.push(end.to_kept(&child.name));
             }
             _ => *entry = None,
         }
@@ -368,9 +449,14 @@ impl Submission {
     }
 
     /// Derives a rerun's submission from the earlier run's submission. Server-set metadata, the
-    /// status and any cancellation request are removed. A run with `generateName` gets a new name.
+    /// status and any cancellation request are removed. A run with `generateName` gets a new name,
+    /// unless it shares the [`Identity`] of the earlier run.
     #[must_use]
-    pub fn again(&self, run_id: RunId, rerun: Rerun) -> Submission {
+    pub fn again(&self, run_id: RunId, mut rerun: Rerun) -> Submission {
+        if !rerun.keeps_anything() {
+            rerun.identity = None;
+        }
+        let is_fresh = rerun.identity.is_none();
         // Older coordinators would store the submission without this field.
         let earlier = self.rerun.as_ref().filter(|_| self.has_generation_15_limits());
         let rerun = Rerun { first: earlier.map(Rerun::first_run), ..rerun };
@@ -399,7 +485,7 @@ impl Submission {
         metadata.uid = String::new();
         metadata.creation_timestamp = None;
         metadata.generation = 0;
-        if is_valid_prefix(&metadata.generate_name) {
+        if is_fresh && is_valid_prefix(&metadata.generate_name) {
             metadata.name = run_id.generated_name(&metadata.generate_name);
         }
         new

@@ -545,6 +545,24 @@ fn a_second_rerun_gets_no_files_of_failed_tasks() {
     assert_eq!(second(|claim| claim.home = "one".into(), "c c=5 b b!6 f f=7"), "");
 }
 
+#[test]
+fn an_ignored_failure_stays_with_its_files_if_a_successful_task_has_seen_them() {
+    let audit = writer("audit", &["w"], json!({"runAfter": ["a"], "onError": "continue"}));
+    let submission = |after: &str| {
+        let publish = writer("publish", &["w"], json!({"runAfter": [after]}));
+        let tasks = vec![writer("a", &["w"], json!({})), audit.clone(), publish];
+        sharing(tasks, vec![writer("f", &["w"], json!({}))])
+    };
+    for (after, story, expected) in [
+        ("audit", "a a=1 audit audit!2 publish publish=3 f f!4", "a audit publish 3"),
+        ("audit", "a a=1 audit audit!2 publish publish!3 f f=4", "a 1"),
+        ("a", "a a=1 audit publish audit!2 publish=3 f f!4", "a audit publish 3"),
+        ("a", "a a=1 publish publish=2 audit audit!3 f f!4", "a publish 2"),
+    ] {
+        assert_eq!(describe_rerun(&rerun_after(&submission(after), story)), expected, "{story}");
+    }
+}
+
 /// Creates a run in which the three rows of `m` follow `a`.
 fn matrix_pipeline(is_read_only: bool) -> Submission {
     let rows = json!({"params": [{"name": "row", "value": ["x", "y", "z"]}]});

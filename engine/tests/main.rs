@@ -28,6 +28,7 @@ mod published_schema;
 mod random;
 mod required_objects;
 mod rerun;
+mod rerun_identity;
 mod rerun_rows;
 mod resolved;
 mod scheduling;

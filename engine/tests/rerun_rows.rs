@@ -126,7 +126,8 @@ fn all_rows_run_again_if_a_dependency_does() {
     let all = ["a-build", "a-collect", "a-test-0", "a-test-1", "a-test-2"];
     let submission = three_rows(json!({"onError": "continue"}));
     let first = execute(&submission, "old", &["build", "test-1"]);
-    assert_eq!(executed(&execute(&from_failed(&submission, &first, AGAIN, "a"), "", &[])), all);
+    let after_ignored_failure = execute(&from_failed(&submission, &first, AGAIN, "a"), "", &[]);
+    assert_eq!(executed(&after_ignored_failure), ["a-collect", "a-test-1"]);
 
     let first = execute(&submission, "old", &["test-1"]);
     let mut again = from_failed(&submission, &first, AGAIN, "a");

@@ -8,7 +8,7 @@ import { TaskGraph } from './graph.js';
 import { useShortcuts } from './keys.js';
 import { buildPath, currentRoute, navigate } from './route.js';
 import { StatusBadge, isFinished, statusLabel } from './states.js';
-import { findAttempt, isReused, matrixLabel, taskSortKey, taskStatus, taskUrlName, timelineSegments } from './tasks.js';
+import { findAttempt, isKeptFailure, isReused, matrixLabel, taskSortKey, taskStatus, taskUrlName, timelineSegments } from './tasks.js';
 
 /** @typedef {import('./tasks.js').RunTasks} RunTasks */
 /** @typedef {import('./tasks.js').Task} Task */
@@ -76,6 +76,7 @@ function Timeline({ view, selection }) {
  */
 export function notStartedReason(view, task) {
   if (isReused(task)) return 'Succeeded in the earlier run';
+  if (isKeptFailure(task)) return 'Its failure in the earlier run was ignored';
   if (task.status === 'not-run') {
     const failedTask = view.tasks.find((candidate) => FAILED_STATUSES.includes(taskStatus(candidate)));
     if (failedTask) return `not run because ${failedTask.name} failed`;

@@ -17,6 +17,11 @@ export const EVENT_KINDS = [
 
 /** The reason why a rerun skips a task that succeeded earlier. The event's message ends with the ID of that run. */
 const REUSED_REASON = 'rerun/kept';
+/** The same for a task with an ignored failure. */
+const KEPT_FAILURE_REASON = 'rerun/kept-failure';
+
+/** @param {Task} task */
+export const isKeptFailure = (task) => task.why === KEPT_FAILURE_REASON;
 
 /** @param {Task} task */
 export const isReused = (task) => task.why === REUSED_REASON;
@@ -47,7 +52,8 @@ export function applyEvent(view, event) {
 /** @param {Task} task @param {RunEvent} event @returns {Task} */
 function updateTask(task, event) {
   if (event.kind === 'task-skip' && !event.taskRun) {
-    const reusedFrom = event.reason === REUSED_REASON ? event.message?.split(' ').pop() : undefined;
+    const isKept = event.reason === REUSED_REASON || event.reason === KEPT_FAILURE_REASON;
+    const reusedFrom = isKept ? event.message?.split(' ').pop() : undefined;
     const statedReason = event.display_name?.match(/^Skipped: (.+)/)?.[1];
     return { ...task, status: event.status, why: statedReason ?? event.reason, reusedFrom };
   }

@@ -30,6 +30,9 @@ pub struct StoredRunInput {
     /// with the run.
     #[serde(skip)]
     pub claims: BTreeSet<String>,
+    /// Whether no other run has started on this machine since.
+    #[serde(skip)]
+    pub is_latest: bool,
 }
 
 /// A rerun that is ready to be submitted.
@@ -49,6 +52,7 @@ impl StoredRunInput {
             config_maps: config_maps.clone(),
             secrets: secrets.keys().map(|name| (name.clone(), file(name))).collect(),
             claims: BTreeSet::new(),
+            is_latest: false,
         }
     }
 
@@ -68,6 +72,7 @@ impl StoredRunInput {
     ) -> Result<PreparedRerun, RerunError> {
         let objects = history::objects_from_json(objects).map_err(|_| RerunError::NotOver)?;
         let mut rerun = Rerun::from_failed(&self.submission, &objects)?;
+        rerun.repeat_ignored_failures(&objects);
         let copies = find_copied_directories(&self.submission, &objects);
         let mut not_kept = tasks_with_secret_results(&rerun);
         for (task, task_run) in task_runs_by_task(&objects) {
@@ -79,7 +84,8 @@ impl StoredRunInput {
                     && (has_volume(task_run) || has_masked_result(task_run));
             // The task that has written the files runs again, and so do its dependents.
             let is_reading_row = rerun.rows.contains_key(task) && is_read_only(task_run);
-            if is_lost && has_succeeded(task_run) && !is_reading_row {
+            let is_complete = has_succeeded(task_run) || rerun.keep.contains_key(task);
+            if is_lost && is_complete && !is_reading_row {
                 not_kept.insert(task.to_owned());
             }
         }
@@ -93,6 +99,9 @@ impl StoredRunInput {
             }
         }
         rerun.repeat(&not_kept, &objects);
+        rerun.repeat_ignored_failures(&objects);
+        let is_shared = |claim: &str| self.claims.contains(claim);
+        rerun.repeat_writers_of_shared_claims(&objects, &is_shared, self.is_latest);
         rerun.claims = None;
         Ok(self.prepare(run, rerun, secrets, not_kept))
     }

@@ -15,7 +15,9 @@ use tenon_engine::{RunId, Submission, VerifiedOrigin};
 use tenon_fault::{Fault, Result, codes};
 use tenon_intake::{PreparedRun, RequestOrigin, RunSeed};
 use tenon_proto::control::v1::ExplainRunResponse;
-use tenon_replica::command::{Command, Forget, IdempotencyKey, Submit, SubmitNumbered};
+use tenon_replica::command::{
+    Command, Forget, IdempotencyKey, REQUIRED_OBJECTS, Submit, SubmitNumbered,
+};
 use tenon_replica::coordinator::KEEP_CLAIMS_MS;
 use tenon_replica::history;
 use tenon_replica::replica::{Reply, RunRecord};
@@ -218,25 +220,25 @@ impl Handle {
             Ok((prepared, Some((rerun, files))))
         };
         let (mut prepared, failed_part) = blocking(prepare).await?;
-        let rerun = match failed_part {
-            Some((mut rerun, files)) => {
-                let member = self.require_member()?;
-                if self.generation_of_new_runs(&member).await < tenon_replica::command::CLAIM_COPIES
-                {
-                    // Older coordinators repeat all rows of a matrix.
-                    rerun.repeat(&rerun.rows.keys().cloned().collect(), &files.objects);
-                }
-                self.select_rerun_files(rerun, files).await?
-            }
+        // The rerun is then a manual run, which cannot have the name of a repository's run.
+        let needs_new_name = is_new && earlier.has_repository();
+        let member = self.require_member()?;
+        // Older coordinators would give the repeated tasks another identity than the kept ones.
+        let can_keep = self.generation_of_new_runs(&member).await >= REQUIRED_OBJECTS
+            && !(needs_new_name && prepared.submission.reads_run_name());
+        let rerun = match failed_part.filter(|_| can_keep) {
+            Some((rerun, files)) => self.select_rerun_files(rerun, files).await?,
             None => Rerun::whole(run),
         };
-        let metadata = prepared.submission.run.metadata_mut();
-        if is_new && earlier.has_repository() && !is_valid_prefix(&metadata.generate_name) {
-            // The rerun is a manual run, so it cannot keep the name of a repository's nested run.
-            metadata.generate_name = format!("{}-", metadata.name);
-        }
         let id = RunSeed { now: now(), random: &mut || self.shared.disk.entropy() }.run_id();
         prepared.submission = prepared.submission.again(id, rerun);
+        if needs_new_name {
+            let metadata = prepared.submission.run.metadata_mut();
+            if !is_valid_prefix(&metadata.generate_name) {
+                metadata.generate_name = format!("{}-", metadata.name);
+            }
+            metadata.name = id.generated_name(&metadata.generate_name);
+        }
         check_placeholders_are_valid(&prepared, &earlier_values)?;
         if is_new {
             self.check_snapshots(&prepared.submission, &origin, deadline).await?;

@@ -250,6 +250,19 @@ fn hosts_from_wire(hosts: proto::HostUse) -> HostUse {
     }
 }
 
+/// Describes the run that a rerun continues. Returns `None` if the rerun keeps nothing.
+pub fn continued_run_to_wire(rerun: &tenon_engine::Rerun) -> Option<proto::ContinuedRun> {
+    let identity = rerun.identity.as_ref()?;
+    let periods = rerun.kept_periods().into_iter();
+    Some(proto::ContinuedRun {
+        run_id: identity.run.to_string(),
+        reruns: identity.reruns,
+        kept_periods: periods
+            .map(|(from, until)| proto::KeptPeriod { from_ms: from.0, until_ms: until.0 })
+            .collect(),
+    })
+}
+
 /// Encodes the value of `TaskInvocation.host_limits_json`.
 pub fn host_limits_to_wire(limits: &HostLimits) -> String {
     if limits.is_default() {

@@ -508,7 +508,7 @@ impl Run {
         let results = state.status().results;
         let (task, name) = (state.pipeline_task, state.name().to_owned());
         if let Some(pipeline) = &mut self.pipeline {
-            let kept = KeptTaskRun { name, results, source: None };
+            let kept = KeptTaskRun { name, results, ..KeptTaskRun::default() };
             pipeline.tasks[task].custom_results.insert(index, kept);
         }
         self.child_ended(Child::CustomRun(index));

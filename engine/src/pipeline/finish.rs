@@ -67,7 +67,8 @@ pub(super) fn compute_outcome(
     if let Some(kept) = &state.kept {
         let reason = kept.reason.clone();
         let results = collect_task_results(state, task_runs);
-        return TaskFinish { succeeded: true, reason, results, ..TaskFinish::default() };
+        let succeeded = !kept.has_failed();
+        return TaskFinish { succeeded, reason, results, ..TaskFinish::default() };
     }
     if has_failed_fast && ends.iter().any(|end| end.0.is_failure()) {
         ends.retain(|end| end.0 != TaskRunOutcomeKind::Cancelled);

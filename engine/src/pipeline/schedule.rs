@@ -7,12 +7,12 @@ use tenon_tekton::rejection::Rejection;
 use super::skip::{self, SkipReason, TaskDecision};
 use super::state::Child;
 use super::{CANCELLED_BY_PIPELINE, CANCELLED_BY_TIMEOUT};
+use crate::Time;
 use crate::command::CancelMode;
 use crate::event::{Kind, Status};
 use crate::event_buffer::EventBuffer;
 use crate::run::Run;
 use crate::work::StopReason;
-use crate::{Time, codes};
 
 impl Run {
     /// Starts and skips tasks according to the current state of the PipelineRun, and ends the
@@ -311,8 +311,7 @@ fn skip_event_details(
     rest: Option<&'static str>,
 ) -> Option<(Status, String, Option<String>)> {
     if let Some(kept) = &state.kept {
-        let message = format!("{}{}", crate::rerun::KEPT_MESSAGE_PREFIX, kept.ran_in);
-        return Some((Status::Skipped, codes::RERUN_KEPT.to_owned(), Some(message)));
+        return Some((Status::Skipped, kept.skip_reason().to_owned(), Some(kept.skip_message())));
     }
     if let Some(skip) = state.skip {
         return Some((skip.status(), state.skip_text(skip).to_owned(), None));

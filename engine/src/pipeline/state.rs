@@ -128,6 +128,7 @@ impl PipelineTaskState {
 
     /// Completes the task with its outcome from an earlier run, so that it does not run again.
     pub(crate) fn use_earlier_result(&mut self, kept: KeptTask) {
+        self.some_failed = kept.has_failed();
         self.kept = Some(kept);
         self.finish = Some(super::finish::compute_outcome(self, &[], &[], &[], false));
     }

@@ -8,9 +8,9 @@ use tenon_tekton::v1::{
 
 use super::skip::SkipReason;
 use super::state::{Child, PipelineState, PipelineTaskState};
+use crate::Time;
 use crate::run::Run;
 use crate::taskrun::condition;
-use crate::{Time, codes};
 
 impl Run {
     /// Returns the PipelineRun with its current status.
@@ -122,7 +122,7 @@ fn skipped_tasks(pipeline: &PipelineState) -> Vec<SkippedTask> {
         .filter_map(|(index, state)| {
             let reason = match (state.skip, &state.kept) {
                 (Some(skip), _) => state.skip_text(skip),
-                (None, Some(_)) => codes::RERUN_KEPT,
+                (None, Some(kept)) => kept.skip_reason(),
                 (None, None) => return None,
             };
             let shows_when = index < pipeline.dag_len || state.skip == Some(SkipReason::When);

@@ -11,7 +11,7 @@ mod start;
 use std::collections::{BTreeMap, BTreeSet};
 
 use tenon_tekton::Object;
-use tenon_tekton::v1::TaskRun;
+use tenon_tekton::v1::{TaskRun, WorkspaceBinding};
 
 use super::{Rerun, run_starters_by_task, task_runs_by_task};
 use crate::claims::{Claim, History};
@@ -103,14 +103,10 @@ impl FileHistory {
         });
         let users =
             users.chain(run_starters_by_task(objects).into_iter().map(|(task, starter)| {
-                let bindings = starter.spec.workspaces.iter();
-                let bound = bindings.filter_map(|binding| binding.persistent_volume_claim.as_ref());
                 let user = ClaimUser {
                     task: task.to_owned(),
                     task_in_events: String::new(),
-                    claims: bound
-                        .map(|claim| (claim.claim_name.clone(), !claim.read_only))
-                        .collect(),
+                    claims: find_bound_claims(&starter.spec.workspaces),
                     is_nested: true,
                 };
                 (starter.metadata.name.clone(), user)
@@ -179,7 +175,27 @@ impl FileHistory {
 
     /// Completes the result of [`Rerun::from_failed`] with the snapshots of its claims, and repeats
     /// the tasks whose files they lack. `exists` returns whether a snapshot can still be restored.
+    /// Ignored failures run again, unless this would repeat a successful task or row.
     pub fn select_files(
+        &self,
+        rerun: Rerun,
+        objects: &[Object],
+        exists: &dyn Fn(&str) -> bool,
+    ) -> Rerun {
+        let claims = rerun.claims.clone();
+        let with_failures = self.select_snapshots(rerun, objects, exists);
+        let mut without = Rerun { claims, ..with_failures.clone() };
+        if !without.repeat_ignored_failures(objects) {
+            return with_failures;
+        }
+        let without = self.select_snapshots(without, objects, exists);
+        if without.count_successes() < with_failures.count_successes() {
+            return with_failures;
+        }
+        without
+    }
+
+    fn select_snapshots(
         &self,
         mut rerun: Rerun,
         objects: &[Object],
@@ -199,6 +215,8 @@ impl FileHistory {
             return Rerun::whole(rerun.of);
         }
         for _ in 0..MAX_ROUNDS {
+            let is_shared = |name: &str| !self.claims.contains_key(name);
+            rerun.repeat_writers_of_shared_claims(objects, &is_shared, false);
             let mut repeated = BTreeMap::new();
             claims.homes.clear();
             for claim in self.claims.values() {
@@ -297,8 +315,14 @@ pub fn is_read_only(task_run: &TaskRun) -> bool {
         && find_claims(task_run).values().all(|writes| !writes)
 }
 
+/// Returns the names of the claims in the workspaces of a nested run, and whether it may write to each.
+pub(super) fn find_bound_claims(bindings: &[WorkspaceBinding]) -> BTreeMap<String, bool> {
+    let bound = bindings.iter().filter_map(|binding| binding.persistent_volume_claim.as_ref());
+    bound.map(|claim| (claim.claim_name.clone(), !claim.read_only)).collect()
+}
+
 /// Returns the names of the claims of a TaskRun, and whether it may write to each.
-fn find_claims(task_run: &TaskRun) -> BTreeMap<String, bool> {
+pub(super) fn find_claims(task_run: &TaskRun) -> BTreeMap<String, bool> {
     let spec = task_run.status.as_ref().and_then(|status| status.task_spec.as_ref());
     let declared = spec.iter().flat_map(|spec| &spec.workspaces);
     let read_only: BTreeSet<&String> =

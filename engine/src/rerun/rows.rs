@@ -29,14 +29,18 @@ pub struct RowSource {
 
 impl Rerun {
     /// Adds the successful rows of the ended run, and the rows that it has kept itself. The tasks in
-    /// `self.keep` must be those whose TaskRuns have all succeeded.
+    /// `self.keep` must be those that need not run again.
     pub(super) fn add_rows(&mut self, ended: &Submission, run: &PipelineRun, objects: &[Object]) {
         self.rows = ended.rerun.as_ref().map(|earlier| earlier.rows.clone()).unwrap_or_default();
-        for (task, executed) in find_executed_rows(self.of, run, objects) {
+        for (task, executed) in find_executed_rows(self, run, objects) {
             let inherited = self.rows.remove(task);
             let merged = inherited.and_then(|rows| fill_gaps(rows, &executed, run, task));
             match (self.keep.get_mut(task), merged) {
                 (Some(kept), Some(rows)) => kept.task_runs = rows.into_iter().flatten().collect(),
+                // Its successful rows need their sources if its failed rows are repeated later.
+                (Some(kept), None) if kept.has_failed() => {
+                    kept.task_runs = executed.into_iter().flatten().collect();
+                }
                 (Some(_), None) => {}
                 (None, merged) => {
                     let rows = merged.unwrap_or(executed);
@@ -83,10 +87,7 @@ impl Rerun {
     ) {
         let mut whole_tasks = BTreeSet::new();
         for (task, names) in task_runs {
-            let kept = self.keep.remove(task).map(|kept| kept.task_runs).unwrap_or_default();
-            if kept.iter().any(|task_run| task_run.source.is_some()) {
-                self.rows.insert(task.clone(), kept.into_iter().map(Some).collect());
-            }
+            self.keep_only_successful_rows(task);
             let rows = self.rows.get_mut(task).map_or(&mut [][..], Vec::as_mut_slice);
             let is_repeated =
                 |source: &RowSource| source.run == self.of && names.contains(&source.task_run);
@@ -99,24 +100,32 @@ impl Rerun {
         }
         self.repeat(&whole_tasks, objects);
     }
+
+    /// Removes a task from `keep`, and moves its successful rows to `rows` if they have sources.
+    pub(super) fn keep_only_successful_rows(&mut self, task: &str) {
+        let kept = self.keep.remove(task).map(|kept| kept.task_runs).unwrap_or_default();
+        let rows: KeptRows = kept.into_iter().map(|row| (!row.has_failed).then_some(row)).collect();
+        if rows.iter().flatten().any(|row| row.source.is_some()) {
+            self.rows.insert(task.to_owned(), rows);
+        }
+    }
 }
 
-/// Returns the children that each task has created in the run `id`. Those that have not succeeded
-/// are `None`.
+/// Returns the children that each task has created in the earlier run. Those that have not succeeded
+/// are `None`, unless their task is kept.
 fn find_executed_rows<'a>(
-    id: RunId,
+    rerun: &Rerun,
     run: &'a PipelineRun,
     objects: &[Object],
 ) -> BTreeMap<&'a str, KeptRows> {
     let ends = find_ends(objects);
     let mut tasks: BTreeMap<&str, KeptRows> = BTreeMap::new();
     for child in run.status.iter().flat_map(|status| &status.child_references) {
-        let end = ends.get(child.name.as_str()).filter(|(conditions, _)| {
-            conditions.first().is_some_and(|condition| condition.status == "True")
-        });
-        tasks.entry(&child.pipeline_task_name).or_default().push(end.map(|(_, results)| {
-            let source = Some(RowSource { run: id, task_run: child.name.clone() });
-            KeptTaskRun { name: child.name.clone(), results: results.to_vec(), source }
+        let is_kept = rerun.keep.contains_key(&child.pipeline_task_name);
+        let end = ends.get(child.name.as_str()).filter(|end| is_kept || end.has_succeeded());
+        tasks.entry(&child.pipeline_task_name).or_default().push(end.map(|end| {
+            let source = Some(RowSource { run: rerun.of, task_run: child.name.clone() });
+            KeptTaskRun { source, ..end.to_kept(&child.name) }
         }));
     }
     tasks

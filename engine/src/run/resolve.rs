@@ -11,6 +11,7 @@ use tenon_tekton::pipelinerun::{
 };
 use tenon_tekton::pod::claim_templates;
 use tenon_tekton::rejection::Rejection;
+use tenon_tekton::substitute::Replacements;
 use tenon_tekton::trusted::is_own_annotation;
 use tenon_tekton::v1::{Param, Pipeline, PipelineRun, PipelineSpec, PipelineTask, TaskRef};
 use tenon_url_credentials::redact;
@@ -165,9 +166,21 @@ pub(super) fn resolve(
 ) -> Result<(), Rejection> {
     let budget = &materials.budget;
     materials.check_run(&state.object, pipeline)?;
-    let prepared = prepare(&state.object, spec, pipeline, &materials.flags, budget)?;
+    let identity = rerun.and_then(|rerun| rerun.identity.as_ref());
+    let uid = &mut state.object.metadata.uid;
+    let own_uid = identity.map(|identity| std::mem::replace(uid, identity.uid.clone()));
+    let prepared = prepare(&state.object, spec, pipeline, &materials.flags, budget);
+    if let Some(uid) = own_uid {
+        state.object.metadata.uid = uid;
+    }
     let original = spec;
-    let PreparedPipelineRun { spec, mut workspaces, tasks: graph, finally: _ } = prepared;
+    let PreparedPipelineRun { spec, mut workspaces, tasks: graph, finally: _ } = prepared?;
+    if let Some(identity) = identity {
+        // The remaining variables of a subPath are substituted when its task starts.
+        let mut with = Replacements::new(budget);
+        with.set("context.pipelineRun.uid", identity.uid.clone());
+        workspaces.iter_mut().for_each(|binding| with.apply_to(&mut binding.sub_path));
+    }
     if let Some(claims) = rerun.and_then(|rerun| rerun.claims.as_ref()) {
         claim_templates(&mut workspaces, &claims.uid);
     }

@@ -82,7 +82,7 @@ fn plan_within(
         name => name,
     };
     let step_actions = find_step_actions(&resolved.spec, &object.spec.params, known, budget)?;
-    plan(&PlanInput {
+    let mut planned = plan(&PlanInput {
         task_run: object,
         task_spec: &resolved.spec,
         task_name: resolved.name.as_deref().unwrap_or(&object.metadata.name),
@@ -92,7 +92,15 @@ fn plan_within(
         run_uid: &materials.run_uid,
         flags: &materials.flags,
         budget,
-    })
+    })?;
+    // Steps can read the labels of their Pod.
+    if let Some(identity) = materials.rerun.as_ref().and_then(|rerun| rerun.identity.as_ref())
+        && let Some(uid) = planned.pod.labels.get_mut("tekton.dev/pipelineRunUID")
+        && *uid == materials.run_uid
+    {
+        uid.clone_from(&identity.uid);
+    }
+    Ok(planned)
 }
 
 /// Returns the StepActions to which the steps of a Task refer, by the index of the step.

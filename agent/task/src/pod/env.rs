@@ -3,7 +3,7 @@
 //!
 //! The error messages are those of the kubelet.
 
-use tenon_proto::agent::v1::AttemptId;
+use tenon_proto::agent::v1::{AttemptId, ContinuedRun};
 use tenon_tekton::budget::{Budget, Exceeded};
 use tenon_tekton::k8s::{EnvFromSource, EnvVar, KeySelector, ResourceRequirements, Volume};
 use tenon_tekton::pod::{DIRECTORY_DRIVER, Pod};
@@ -39,7 +39,8 @@ pub fn environment(
 ) -> Result<Env, BuildError> {
     let mut built = Env::default();
     // Variables with these names in the Task have priority, because they are set later.
-    for (name, value) in materials.attempt.iter().flat_map(attempt_variables) {
+    let to_variables = |attempt| attempt_variables(attempt, materials.continued.as_ref());
+    for (name, value) in materials.attempt.iter().flat_map(to_variables) {
         built.set(name, value);
     }
     if pod.volumes.iter().any(may_be_copied) {
@@ -96,23 +97,28 @@ pub fn add_default_variables(machine: &MachineContext, env: &mut Env) {
 }
 
 /// Returns the environment variables that identify the current task attempt to a step.
-fn attempt_variables(attempt: &AttemptId) -> [(&'static str, String); 5] {
+fn attempt_variables(
+    attempt: &AttemptId,
+    continued: Option<&ContinuedRun>,
+) -> [(&'static str, String); 5] {
+    let (run_id, reruns) = continued.map_or((&attempt.run_id, 0), |run| (&run.run_id, run.reruns));
     [
-        ("TENON_RUN_ID", attempt.run_id.clone()),
+        ("TENON_RUN_ID", run_id.clone()),
         ("TENON_TASK_RUN", attempt.task_run.clone()),
         ("TENON_ATTEMPT", attempt.attempt.to_string()),
         ("TENON_PLACEMENT", attempt.placement.to_string()),
-        ("TENON_FENCING_TOKEN", fencing_token(attempt).to_string()),
+        ("TENON_FENCING_TOKEN", fencing_token(attempt, reruns).to_string()),
     ]
 }
 
 /// Returns a fencing token: a number that increases with each execution of a TaskRun. Servers can
 /// use it to reject requests from stale executions.
 ///
-/// The last six digits count the assignments to agents (placements). The leading digits are the
-/// attempt number.
-fn fencing_token(attempt: &AttemptId) -> u64 {
-    u64::from(attempt.attempt) * 1_000_000 + u64::from(attempt.placement.min(999_999))
+/// The last six digits count the assignments to agents (placements). The six digits before them are
+/// the attempt number, and the leading digits count the reruns that have the same `TENON_RUN_ID`.
+fn fencing_token(attempt: &AttemptId, reruns: u32) -> u64 {
+    let parts = [reruns, attempt.attempt, attempt.placement];
+    parts.into_iter().fold(0, |token, part| token * 1_000_000 + u64::from(part.min(999_999)))
 }
 
 fn add_all(
@@ -339,6 +345,7 @@ mod tests {
         };
         Materials {
             attempt: Some(attempt),
+            continued: None,
             traceparents: [("step-s".to_owned(), "00-t-s-01".to_owned())].into(),
             tracestate: "a=1".to_owned(),
             config_maps: [(
@@ -434,11 +441,20 @@ mod tests {
     #[test]
     fn fencing_token_increases_with_each_placement() {
         let token = |attempt, placement| {
-            fencing_token(&AttemptId { attempt, placement, ..AttemptId::default() })
+            fencing_token(&AttemptId { attempt, placement, ..AttemptId::default() }, 0)
         };
         let tokens =
             [token(1, 1), token(1, 2), token(1, u32::MAX), token(2, 1), token(u32::MAX, 1)];
         assert!(tokens.is_sorted_by(|one, next| one < next), "{tokens:?}");
+    }
+
+    #[test]
+    fn a_rerun_that_keeps_tasks_has_their_run_id_and_a_higher_fencing_token() {
+        let attempt =
+            AttemptId { run_id: "new".into(), attempt: 1, placement: 1, ..AttemptId::default() };
+        let continued = ContinuedRun { run_id: "first".into(), reruns: 2, ..Default::default() };
+        let [(_, run_id), .., (_, token)] = attempt_variables(&attempt, Some(&continued));
+        assert_eq!((&*run_id, &*token), ("first", "2000001000001"));
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use tenon_proto::agent::v1::{AttemptId, TaskInvocation};
+use tenon_proto::agent::v1::{AttemptId, ContinuedRun, TaskInvocation};
 use tenon_tekton::external_secret::ExternalSecret;
 use tenon_tekton::k8s::{ConfigMap, ObjectMeta, Secret};
 use tenon_tekton::{connection, secrets};
@@ -19,6 +19,8 @@ pub struct Materials {
     pub secrets: BTreeMap<String, SecretValues>,
     /// The ID of the attempt, or `None` if it is unknown.
     pub attempt: Option<AttemptId>,
+    /// Set if the run is a rerun that keeps tasks of earlier runs.
+    pub continued: Option<ContinuedRun>,
     /// The W3C trace context of each container, which connects its traces with those of the run.
     /// The keys are `step-<name>` or `sidecar-<name>`.
     pub traceparents: std::collections::HashMap<String, String>,
@@ -72,6 +74,7 @@ impl Materials {
     pub fn decode(task: &TaskInvocation) -> Result<Materials, PodRefusal> {
         let mut materials = Materials {
             attempt: task.attempt.clone(),
+            continued: task.continued.clone(),
             traceparents: task.traceparents.clone(),
             tracestate: task.tracestate.clone(),
             ..Materials::default()

@@ -274,6 +274,7 @@ pub fn rerun(
     let claims =
         claims.keys().filter_map(|claim| claim.strip_prefix(&run.namespace)?.strip_prefix('/'));
     original.claims = claims.map(str::to_owned).collect();
+    original.is_latest = store.ids()?.first() == Some(&run.id);
     let id = RunId(random::new_id());
     let again = match args.from_failed {
         false => original.whole(id, secrets),

@@ -481,6 +481,7 @@ impl LeaderDuties {
             claim_uses: self.claim_uses(&uses, pod),
             traceparents: engine.traceparents(attempt).into_iter().collect(),
             tracestate: engine.trace_state_of(attempt.run).unwrap_or_default().to_owned(),
+            continued: engine.rerun_of(attempt.run).and_then(wire::continued_run_to_wire),
             // The coordinator adds these two, because their limits are not part of the engine.
             artifacts: Vec::new(),
             directory_caches: Vec::new(),

@@ -108,6 +108,7 @@ impl ReplicatedCommand for Submit {
         match &*self.submission {
             // An older coordinator would apply other rules to the run.
             run if run.generation() >= Some(REQUIRED_OBJECTS) => REQUIRED_OBJECTS,
+            run if run.rerun.iter().any(|rerun| rerun.identity.is_some()) => REQUIRED_OBJECTS,
             // An older coordinator could not read this flag.
             run if run.flags.require_git_ssh_secret_known_hosts => REQUIRED_OBJECTS,
             run if run.generation() >= Some(CLAIM_COPIES) => CLAIM_COPIES,
