@@ -183,6 +183,9 @@ pub fn build(
             matches!(permission, HostPermission::Privileged | HostPermission::ContainerSocket)
         }),
         test_reports: pod.annotations.get(TEST_REPORTS_ANNOTATION).cloned().unwrap_or_default(),
+        kept_periods: (task.continued.iter().flat_map(|run| &run.kept_periods))
+            .map(|period| (period.from_ms, period.until_ms))
+            .collect(),
         fs_group,
         token_files,
         warnings,

@@ -75,6 +75,10 @@ pub struct PodPlan {
     /// The glob patterns that select the files with test reports.
     #[serde(default)]
     pub test_reports: String,
+    /// The start and end of each period in which the kept tasks of a rerun ran, in milliseconds since
+    /// the Unix epoch.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub kept_periods: Vec<(i64, i64)>,
     /// The artifacts that are saved after the last step.
     #[serde(default)]
     pub artifacts: Vec<tenon_proto::agent::v1::ArtifactRequest>,

@@ -33,9 +33,10 @@ pub struct TaskFiles {
     /// The working directories of the steps.
     pub working_dirs: HashSet<String>,
     pub start: StartTime,
-    /// The time since which the reports of other tasks count. `None` for a repeated attempt, which
-    /// cannot distinguish them from those of its predecessors.
-    pub run_start: Option<SystemTime>,
+    /// The start and end of each period from which the reports of other tasks count, including the
+    /// kept tasks of a rerun. Empty for a repeated attempt, which cannot distinguish these reports
+    /// from those of its predecessors.
+    pub earlier_tasks: Vec<(SystemTime, SystemTime)>,
 }
 
 /// The result of a search for test reports.
@@ -75,9 +76,9 @@ impl TaskFiles {
 
     /// Returns whether this attempt or an earlier task of its run has written a file.
     fn is_current(&self, path: &str, file: &Metadata) -> bool {
-        let times = self.run_start.zip(file.modified().ok());
-        let is_of_run =
-            times.is_some_and(|(run, modified)| run < modified && modified <= self.start.0);
+        let is_of_run = file.modified().is_ok_and(|modified| {
+            self.earlier_tasks.iter().any(|(from, until)| *from < modified && modified <= *until)
+        });
         // The files in a cached directory can get new times when they are restored.
         let cache = || self.mounts.find(path).and_then(|(mount, _)| self.mounts.start_time(mount));
         self.start.precedes(file) || (is_of_run && cache().is_none())
@@ -266,7 +267,7 @@ mod tests {
 
     fn task_files(mounts: WritableMounts) -> TaskFiles {
         let working_dirs = mounts.bases.iter().cloned().collect();
-        TaskFiles { mounts, working_dirs, start: StartTime(UNIX_EPOCH), run_start: None }
+        TaskFiles { mounts, working_dirs, start: StartTime(UNIX_EPOCH), earlier_tasks: Vec::new() }
     }
 
     #[test]
@@ -291,8 +292,15 @@ mod tests {
         files.start = StartTime(SystemTime::now() + Duration::from_secs(2));
         let found = files.find_reports("r.xml");
         assert!(found.paths.is_empty() && found.warnings[0].contains("before this run"));
-        for (run_start, count) in [(UNIX_EPOCH, 2), (files.start.0, 0)] {
-            files.run_start = Some(run_start);
+        let (start, yesterday) = (files.start.0, files.start.0 - Duration::from_hours(24));
+        for (periods, count) in [
+            (vec![(UNIX_EPOCH, start)], 2),
+            (vec![(start, start)], 0),
+            // In a rerun, a report counts unless it was written after the end of the kept tasks.
+            (vec![(yesterday, start), (start, start)], 2),
+            (vec![(UNIX_EPOCH, yesterday), (start, start)], 0),
+        ] {
+            files.earlier_tasks = periods;
             assert_eq!(files.find_reports("r.xml").paths.len(), count, "reports of other tasks");
         }
     }

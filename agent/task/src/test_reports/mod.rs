@@ -14,12 +14,12 @@ mod start_time;
 mod tap;
 
 use std::io;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use files::TaskFiles;
 use start_time::StartTime;
 use tenon_excerpt::{find_in_text, locate_failure};
-use tenon_proto::agent::v1::{TestFailure, Tested, report};
+use tenon_proto::agent::v1::{AttemptId, TestFailure, Tested, report};
 use tenon_proto::test_names::{self, INCOMPLETE_REPORT, MAX_HASHES};
 use ulid::Ulid;
 
@@ -60,13 +60,12 @@ pub(crate) async fn report_tests(attempt: &Attempt<'_>, plan: &PodPlan) -> Optio
     }
     // Without a recorded time, an earlier release has started the attempt, or no step has run.
     let fallback = StartTime(if attempt.adopted { UNIX_EPOCH } else { SystemTime::now() });
-    let is_first = attempt.id.attempt <= 1 && attempt.id.placement <= 1;
-    let run = Ulid::from_string(&attempt.id.run_id).ok().filter(|_| is_first);
+    let start = StartTime::read(attempt.dir.root()).unwrap_or(fallback);
     let files = TaskFiles {
         mounts: WritableMounts::from_plan(plan, &attempt.dir),
         working_dirs: plan.steps.iter().filter_map(|step| step.working_dir.clone()).collect(),
-        start: StartTime::read(attempt.dir.root()).unwrap_or(fallback),
-        run_start: run.map(|run| run.datetime()),
+        start,
+        earlier_tasks: find_periods_of_earlier_tasks(&attempt.id, plan, start),
     };
     let patterns = plan.test_reports.clone();
     let masker = Masker::new(plan.secrets.iter().map(Vec::as_slice));
@@ -79,6 +78,23 @@ pub(crate) async fn report_tests(attempt: &Attempt<'_>, plan: &PodPlan) -> Optio
     tested.warnings.truncate(MAX_WARNINGS);
     attempt.sink.report(now_ms(), report::What::Tested(tested.clone()), None).await;
     Some(tested)
+}
+
+/// Returns the value of [`TaskFiles::earlier_tasks`].
+fn find_periods_of_earlier_tasks(
+    attempt: &AttemptId,
+    plan: &PodPlan,
+    start: StartTime,
+) -> Vec<(SystemTime, SystemTime)> {
+    if attempt.attempt > 1 || attempt.placement > 1 {
+        return Vec::new();
+    }
+    let to_time = |ms: i64| UNIX_EPOCH.checked_add(Duration::from_millis(ms.try_into().ok()?));
+    let kept = plan.kept_periods.iter();
+    let kept =
+        kept.filter_map(|(from, until)| Some((to_time(*from)?, to_time(*until)?.min(start.0))));
+    let own = Ulid::from_string(&attempt.run_id).ok().map(|run| (run.datetime(), start.0));
+    kept.chain(own).collect()
 }
 
 /// Shortens the message of a failed test if it is too long. The part that contains the error is
