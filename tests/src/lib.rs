@@ -11,6 +11,7 @@ pub mod event_schema;
 pub mod fleet;
 pub mod mount;
 pub mod process;
+pub mod random;
 pub mod seaweedfs;
 pub mod terminal;
 

@@ -18,7 +18,6 @@ mod listeners;
 mod network;
 mod placements;
 mod processes;
-mod random;
 mod receiver;
 mod subscriber;
 mod suite;
@@ -26,6 +25,7 @@ mod users;
 mod watch;
 
 pub use suite::{Options, Outcome, Work, run};
+use tenon_tests::random;
 
 /// A message for people that describes why the test cannot continue.
 pub type Failure = String;

@@ -24,6 +24,11 @@ impl Random {
         self.bits() % end
     }
 
+    /// Returns `true` with a probability of 1 / `count`. `count` must not be 0.
+    pub fn one_in(&mut self, count: u64) -> bool {
+        self.below(count) == 0
+    }
+
     /// Returns a number from `start` to `end - 1`.
     pub fn between(&mut self, start: u64, end: u64) -> u64 {
         start + self.below(end - start)
