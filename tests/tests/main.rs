@@ -85,6 +85,7 @@ mod reverse_proxy;
 mod rights;
 mod rolling_upgrade;
 mod secrets;
+mod shortcuts;
 mod sidecars;
 mod sinks;
 mod spread;
