@@ -1,6 +1,5 @@
 //! Help texts for mistakes that are common among users of other CI systems: fields with other
-//! names, and values with the wrong structure. They only add advice; the errors themselves are the
-//! same as in Tekton.
+//! names, and values with the wrong structure. The errors themselves are the same as in Tekton.
 
 use super::node::{Node, Value};
 use crate::codes;
@@ -38,7 +37,7 @@ fn of_step(word: &str) -> Option<&'static str> {
         "run" | "commands" | "cmds" | "shell" | "sh" => {
             "use `script`, a single string with one command per line"
         }
-        "entrypoint" | "cmd" => "in Tekton this is `command`, with `args`",
+        "entrypoint" | "cmd" | "arguments" => "in Tekton this is `command`, with `args`",
         "uses" | "with" | "plugin" | "plugins" | "settings" => {
             "Tekton has no actions or plugins; set the `image` of the step and a `script` that runs in it"
         }

@@ -116,8 +116,9 @@ fn text<'n>(root: &'n Node, key: &str) -> Option<&'n str> {
 }
 
 /// Converts a YAML document to a typed object according to its `kind` and `apiVersion`. `text` is
-/// the content of its file. Returns an error if the kind is missing or unknown.
-pub fn decode(root: &Node, text: &str) -> Result<DecodedObject, Finding> {
+/// the content of its file. Returns an error if the kind is missing or unknown. For `lenient`,
+/// see [`DecodeMode::lenient`].
+pub fn decode(root: &Node, text: &str, lenient: bool) -> Result<DecodedObject, Finding> {
     if root.as_map().is_none() {
         let message = "a document must be a mapping with `apiVersion`, `kind` and `metadata`";
         return Err(reject(codes::DECODE_DOCUMENT, message.to_owned(), "", root.span));
@@ -128,6 +129,7 @@ pub fn decode(root: &Node, text: &str) -> Result<DecodedObject, Finding> {
     let mode = DecodeMode {
         strict: versions != CORE,
         v1beta1: api_version == "tekton.dev/v1beta1" && versions == TEKTON,
+        lenient,
     };
     let mut decoded = decode_kind(DocumentTree { root, text }, kind, mode);
     decoded.api_version = api_version.to_owned();
@@ -284,6 +286,7 @@ fn pipeline_run(tree: DocumentTree<'_>, mode: DecodeMode) -> DecodedObject {
         let path = format!("spec.{}", entry.key);
         let mut found = reject(codes::DECODE_UNKNOWN_FIELD, message, &path, entry.key_span);
         found.aborts = false;
+        found.warning = mode.lenient;
         found.help =
             v1beta1::hint_for_v1_field("PipelineRunSpec", "taskRunTemplate").map(str::to_owned);
         decoded.found.push(found);

@@ -261,7 +261,8 @@ impl Loader<'_> {
             self.problems.add_finding(found, source);
             return;
         }
-        let mut decoded = match kinds::decode(&root, &source.text) {
+        let lenient = self.is_pipelines_as_code || is_in_tekton_directory(source);
+        let mut decoded = match kinds::decode(&root, &source.text, lenient) {
             Ok(decoded) => decoded,
             Err(found) => {
                 self.problems.add_finding(found, source);
@@ -282,12 +283,6 @@ impl Loader<'_> {
             let found = kinds::reject(codes::TOO_LARGE_EXPANSION, message, "", root.span);
             self.problems.add_finding(found, source);
             return;
-        }
-        // Pipelines-as-Code ignores unknown fields, so they are only warnings.
-        if self.is_pipelines_as_code || is_in_tekton_directory(source) {
-            let unknown =
-                decoded.found.iter_mut().filter(|found| found.code == codes::DECODE_UNKNOWN_FIELD);
-            unknown.for_each(|found| found.warning = true);
         }
         decoded.found.extend(base64_values::check(&decoded.object, &root));
         let refused = decoded.found.iter().any(|found| !found.warning);
@@ -407,7 +402,7 @@ fn first_tree(mut parsed: yaml::ParsedYaml, text: &str) -> Result<serde_json::Va
     if let Some((_, finding)) = parsed.findings.pop() {
         return Err(finding.message);
     }
-    let mode = decode::DecodeMode { strict: true, v1beta1: false };
+    let mode = decode::DecodeMode::STRICT;
     let document = parsed.documents.first();
     document
         .map(|(_, root)| decode::decode(root, text, mode).value)

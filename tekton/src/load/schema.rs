@@ -282,7 +282,7 @@ mod tests {
                 // these documents are skipped.
                 let cases = cases.filter(|case| !case.starts_with("case-insensitive-fields"));
                 for case in cases.map(|case| format!("# {case}")) {
-                    let mode = DecodeMode { strict: true, v1beta1: false };
+                    let mode = DecodeMode::STRICT;
                     let trees = yaml::parse(&case).documents.into_iter();
                     let values = trees.map(|(_, root)| decode::<Value>(&root, &case, mode).value);
                     let name = file.file_name().unwrap().to_string_lossy();

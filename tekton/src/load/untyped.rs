@@ -37,7 +37,7 @@ pub fn load_untyped(sources: &[Source], group: &str) -> (Vec<UntypedDocument>, V
         }
         for root in parsed.documents.into_iter().flat_map(|(_, root)| kinds::list_items(root)) {
             if root.get("apiVersion").and_then(Node::as_str).is_some_and(is_of_group) {
-                let mode = decode::DecodeMode { strict: true, v1beta1: false };
+                let mode = decode::DecodeMode::STRICT;
                 let object = decode::decode(&root, &source.text, mode).value;
                 documents.push(UntypedDocument { source: Arc::clone(&source), root, object });
             }

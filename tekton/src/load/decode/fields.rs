@@ -3,6 +3,7 @@
 
 use serde::de::{DeserializeSeed, Error as _, MapAccess, value::StrDeserializer};
 
+use super::lost_fields::{IDLE_STEP, UnknownField};
 use super::path::Path;
 use super::{Decoder, DeserializeError, Finding};
 use crate::codes;
@@ -10,6 +11,10 @@ use crate::k8s::kubernetes_field_name;
 use crate::load::node::Entry;
 use crate::load::v1beta1::{self, FieldConversion};
 use crate::load::{field_hints, go, suggest};
+
+/// Maximum number of unknown fields of a document that are examined in the lenient mode. Further
+/// ones are errors.
+const MAX_IGNORED_FIELDS: usize = 500;
 
 /// Provides the entries of a YAML mapping to serde as the fields of a struct. They are sorted by
 /// key, as in Go.
@@ -102,11 +107,31 @@ fn match_field(
 }
 
 fn unknown_field(parent: &Decoder<'_, '_>, name: &str, fields: &[&str], entry: &Entry) {
-    if !parent.context.wants(false) {
+    let context = parent.context;
+    let mode = context.mode;
+    let has_room = if mode.strict { context.wants(false) } else { context.has_room() };
+    if !has_room {
         return;
     }
-    let mode = parent.context.mode;
     let key = &*entry.key;
+    let path = Path::Field(parent.path, key).path_text();
+    let right_place = || (context.tree)().help(&path);
+    let mut is_error = mode.strict;
+    let mut reason = None;
+    if mode.strict && mode.lenient {
+        let field = UnknownField { key, owner: name, fields, mapping: parent.node };
+        context.unknown_fields.update(|count| count + 1);
+        if context.unknown_fields.get() > MAX_IGNORED_FIELDS {
+            reason =
+                Some(format!("a document can have at most {MAX_IGNORED_FIELDS} unknown fields"));
+        } else if field.leaves_step_idle() {
+            reason = Some(IDLE_STEP.to_owned());
+        }
+        is_error = reason.is_some() || field.resembles_known_field(|| right_place().is_some());
+    }
+    if !is_error && !context.has_room() {
+        return;
+    }
     let help = if mode.v1beta1 {
         v1beta1::hint_for_v1_field(name, key).or_else(|| v1beta1::removed_field(key))
     } else {
@@ -123,19 +148,17 @@ fn unknown_field(parent: &Decoder<'_, '_>, name: &str, fields: &[&str], entry: &
                 }
                 false => format!("did you mean `{near}`?"),
             })
-        });
-    let mut found = parent.context.found.borrow_mut();
-    if help.is_none() {
-        parent.context.unexplained_fields.borrow_mut().push(found.len());
-    }
-    found.push(Finding {
+        })
+        .or_else(right_place)
+        .or(reason);
+    context.found.borrow_mut().push(Finding {
         code: codes::DECODE_UNKNOWN_FIELD,
         message: format!("json: unknown field {}", go::quote(key)),
-        path: Path::Field(parent.path, key).path_text(),
+        path,
         span: entry.key_span,
         help,
         aborts: false,
-        warning: !mode.strict,
+        warning: !is_error,
     });
 }
 

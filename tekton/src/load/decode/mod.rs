@@ -8,6 +8,7 @@
 
 mod collections;
 mod fields;
+mod lost_fields;
 mod path;
 mod probe;
 mod report;
@@ -16,6 +17,7 @@ mod shape;
 pub mod types;
 
 use std::cell::{Cell, RefCell};
+use std::sync::Arc;
 
 use serde::de::{Deserializer, Visitor, value::StrDeserializer};
 use serde::forward_to_deserialize_any;
@@ -38,6 +40,14 @@ pub struct DecodeMode {
     pub strict: bool,
     /// True if the document has the API version v1beta1, so that its fields are converted to v1.
     pub v1beta1: bool,
+    /// True in files for Pipelines-as-Code. Even if `strict` is set, an unknown field is then only
+    /// a warning, unless it is probably a mistake that changes what runs.
+    pub lenient: bool,
+}
+
+impl DecodeMode {
+    /// The rules for an object of `tekton.dev/v1`.
+    pub const STRICT: DecodeMode = DecodeMode { strict: true, v1beta1: false, lenient: false };
 }
 
 /// An error or warning about a field of a document.
@@ -77,7 +87,8 @@ pub fn decode<'de, T: serde::Deserialize<'de> + Default>(
         mode,
         text,
         found: RefCell::default(),
-        unexplained_fields: RefCell::default(),
+        tree: StructTree::of::<T>,
+        unknown_fields: Cell::new(0),
         v1beta1_fields: RefCell::default(),
         size: Cell::new(size_of::<T>()),
     };
@@ -97,12 +108,7 @@ pub fn decode<'de, T: serde::Deserialize<'de> + Default>(
     });
     let mut v1beta1_fields = context.v1beta1_fields.into_inner();
     v1beta1_fields.sort();
-    let mut found = context.found.into_inner();
-    let unexplained_fields = context.unexplained_fields.into_inner();
-    if !unexplained_fields.is_empty() {
-        let tree = StructTree::of::<T>();
-        unexplained_fields.into_iter().for_each(|at| found[at].help = tree.help(&found[at].path));
-    }
+    let found = context.found.into_inner();
     DecodeResult { value, found, v1beta1_fields, size: context.size.get() }
 }
 
@@ -113,21 +119,30 @@ struct Context<'c> {
     mode: DecodeMode,
     text: &'c str,
     found: RefCell<Vec<Finding>>,
-    /// The indexes in `found` of the unknown-field errors that still need a help text.
-    unexplained_fields: RefCell<Vec<usize>>,
+    /// Returns the structs that the document can contain.
+    tree: fn() -> Arc<StructTree>,
+    /// The number of unknown fields that were examined in the lenient mode.
+    unknown_fields: Cell<usize>,
     v1beta1_fields: RefCell<Vec<String>>,
     /// See [`DecodeResult::size`].
     size: Cell<usize>,
 }
 
 impl Context<'_> {
-    /// Returns true if another error can be recorded without exceeding the limit.
+    /// Returns true if another warning can be recorded without exceeding the limit.
+    fn has_room(&self) -> bool {
+        self.found.borrow().len() < MAX_FINDINGS
+    }
+
+    /// Returns true if another error can be recorded. Warnings never take the room of the first one.
     ///
     /// `aborts` marks an error at which Tekton's decoder would stop. The first such error is always
     /// recorded, because Tekton reports it.
     fn wants(&self, aborts: bool) -> bool {
         let found = self.found.borrow();
-        found.len() < MAX_FINDINGS || aborts && !found.iter().any(|found| found.aborts)
+        self.has_room()
+            || found.iter().all(|found| found.warning)
+            || aborts && !found.iter().any(|found| found.aborts)
     }
 }
 

@@ -29,7 +29,7 @@ impl Decoder<'_, '_> {
     /// Warns if YAML changes a param value during parsing. For example, an unquoted `yes` becomes
     /// `true`.
     pub(super) fn warn_about_param_type(&self) {
-        if !self.context.wants(false) {
+        if !self.context.has_room() {
             return;
         }
         let (at, message) = match &self.node.value {

@@ -345,3 +345,64 @@ fn syntax_errors_have_a_position_and_a_help_text() {
     let told = help_texts(&text);
     assert!(told.iter().any(|help| help.contains("until the next `---`")), "{told:?}");
 }
+
+/// Loads a PipelineRun from `.tekton/` with these fields in its step, its Task, its task and its
+/// `spec`. Returns the severity of the last problem.
+fn severity_in_tekton_directory([step, task_spec, task, spec]: [&str; 4]) -> Option<Severity> {
+    let text = format!(
+        "{{apiVersion: tekton.dev/v1, kind: PipelineRun, metadata: {{name: r}}, spec: {{pipelineSpec: \
+         {{tasks: [{{name: t, taskSpec: {{steps: [{{image: a, {step}}}], {task_spec}}}, {task}}}]}}, {spec}}}}}"
+    );
+    let source = Source { name: ".tekton/run.yaml".to_owned(), text: text.into() };
+    let loaded = load(&[source], &FeatureFlags::default());
+    assert!(loaded.diagnostics.iter().all(|found| found.code == codes::DECODE_UNKNOWN_FIELD));
+    assert_eq!(loaded.has_errors(), loaded.bundle.documents.is_empty());
+    let last = loaded.diagnostics.last().map(|found| found.severity);
+    if loaded.has_errors() { Some(Severity::Error) } else { last }
+}
+
+#[test]
+fn in_the_tekton_directory_a_field_is_an_error_if_its_loss_changes_what_runs() {
+    let script = "script: make";
+    for fields in [
+        ["scripts: make", "", "", ""],
+        ["execute: make", "", "", ""],
+        ["", "run: make", "", ""],
+        ["command: [sh, -c], arguments: [make]", "", "", ""],
+        ["script: make, on_error: continue", "", "", ""],
+        [script, "runAfter: [build]", "", ""],
+        [script, "", "run-after: [build]", ""],
+        [script, "", "needs: [build]", ""],
+        [script, "", "conditions: [{conditionRef: main}]", ""],
+        [script, "", "", "finally: [{name: report}]"],
+        [script, "", "", "Params: []"],
+    ] {
+        assert_eq!(severity_in_tekton_directory(fields), Some(Severity::Error), "{fields:?}");
+    }
+}
+
+#[test]
+fn in_the_tekton_directory_other_unknown_fields_are_warnings() {
+    let script = "script: make";
+    for fields in [
+        ["script: make, colour: red", "", "", ""],
+        ["script: make, comment: slow, shell: bash, x-env: []", "", "", ""],
+        ["args: [--check], restartPolicy: Never", "", "", ""],
+        ["description: runs the entrypoint, resources: {}, tty: true", "", "", ""],
+        [script, "resources: {}", "owner: web", ""],
+        [script, "", "params: [{name: p, value: a, type: string, default: b}]", ""],
+        [script, "", "", "serviceAccountName: ci, podTemplate: {}"],
+        [script, "", "", "taskRunTemplate: {podTemplate: {hostPID: true, nodeName: a}}"],
+    ] {
+        assert_eq!(severity_in_tekton_directory(fields), Some(Severity::Warning), "{fields:?}");
+    }
+}
+
+#[test]
+fn many_warnings_do_not_hide_an_error() {
+    let notes = |count: usize| (0..count).map(|n| format!("a{n}: b")).collect::<Vec<_>>().join(",");
+    let severity = |step, count| severity_in_tekton_directory([step, "", "", &notes(count)]);
+    assert_eq!(severity("script: make", 200), Some(Severity::Warning));
+    assert_eq!(severity("scripts: make", 200), Some(Severity::Error));
+    assert_eq!(severity("script: make", 600), Some(Severity::Error));
+}
