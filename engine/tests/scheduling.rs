@@ -460,3 +460,53 @@ fn variables_in_node_selectors_and_affinity_are_replaced_for_each_task_run() {
     let expected = [("pr-build-0", "amd64"), ("pr-build-1", "arm64")];
     assert_eq!(placed, expected.map(|(name, arch)| (name.to_owned(), arch.to_owned())));
 }
+
+#[test]
+fn the_length_of_a_matrix_is_known_before_and_while_its_task_runs() {
+    let length = json!([{"name": "parts", "value": "$(tasks.test.matrix.length)"}]);
+    let is_three =
+        json!([{"input": "$(tasks.test.matrix.length)", "operator": "in", "values": ["3"]}]);
+    let run = pipeline(json!({"tasks": [
+        task("split", &[], json!({"params": length})),
+        task("test", &[], json!({
+            "runAfter": ["split"],
+            "params": length,
+            "matrix": {"params": [{"name": "part", "value": ["1", "2", "3"]}]},
+        })),
+        task("guarded", &[], json!({"when": is_three})),
+    ]}));
+    for (generation, parts) in [(18, "3"), (17, "$(tasks.test.matrix.length)")] {
+        let mut sim = Sim::new(with_generation(generation, run.clone()));
+        sim.finish();
+        let runs = sim.task_runs();
+        for name in ["pr-split", "pr-test-2"] {
+            let given = runs[name].spec.params.iter().find(|param| param.name == "parts");
+            assert_eq!(given.and_then(|param| param.value.as_str()), Some(parts));
+        }
+        assert_eq!(runs.contains_key("pr-guarded"), generation == 18);
+    }
+}
+
+#[test]
+fn a_finally_script_gets_statuses_retries_and_the_lengths_of_a_skipped_matrix() {
+    let script = "$(tasks.status) $(tasks.a.status) $(context.pipelineTask.retries) \
+                  $(tasks.m.matrix.length) $(tasks.m.matrix.r.length)";
+    let mut sim = Sim::new(pipeline(json!({
+        "tasks": [
+            task("a", &[], json!({})),
+            task("m", &["r"], json!({
+                "when": [{"input": "a", "operator": "in", "values": ["b"]}],
+                "matrix": {"params": [{"name": "p", "value": ["x", "y"]}]},
+            })),
+        ],
+        "finally": [{
+            "name": "report",
+            "retries": 1,
+            "taskSpec": {"steps": [{"name": "s", "image": "busybox", "script": script}]},
+        }],
+    })));
+    sim.finish();
+    let runs = sim.task_runs();
+    let spec = runs["pr-report"].spec.task_spec.as_ref().expect("an embedded spec");
+    assert_eq!(spec.steps[0].script, "Completed Succeeded 1 2 0");
+}

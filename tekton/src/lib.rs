@@ -40,6 +40,7 @@ pub mod signed;
 pub mod snapshots;
 pub mod substitute;
 pub mod suspicious_text;
+pub mod task_variables;
 pub mod taskrun;
 pub mod trusted;
 pub mod unknown_variables;

@@ -7,7 +7,7 @@ use tenon_tekton::load::{
     self, Bundle, Diagnostic, LoadResult, Severity, Source, is_for_pipelines_as_code,
 };
 use tenon_tekton::{
-    annotations, ignored, references, suspicious_text, unknown_variables, validate,
+    annotations, ignored, references, suspicious_text, task_variables, unknown_variables, validate,
 };
 
 use super::{as_code, checkout};
@@ -72,7 +72,9 @@ fn check_loaded(
     diagnostics.extend(validate::check_within(&loaded.bundle.documents, flags, budget));
     diagnostics.extend(references::check(&loaded.bundle));
     let mut suspicious = suspicious_text::check(&loaded.bundle.documents);
-    for mut error in unknown_variables::check(&loaded.bundle.documents) {
+    let mut errors = unknown_variables::check(&loaded.bundle.documents);
+    errors.extend(task_variables::check(&loaded.bundle.documents, budget));
+    for mut error in errors {
         // The error replaces the warning about the same text, which may know the right variable.
         let is_same = |it: &mut Diagnostic| it.span == error.span && it.source == error.source;
         let warning = suspicious.extract_if(.., is_same).last();

@@ -14,7 +14,8 @@ use tenon_tekton::matrix::combinations;
 use tenon_tekton::object::Object;
 use tenon_tekton::resultref::{ResultRef, expressions, parse};
 use tenon_tekton::results::{ResolvedRef, replacements};
-use tenon_tekton::substitute::apply_to_pipeline_task;
+use tenon_tekton::substitute::{Replacements, apply_to_pipeline_task};
+use tenon_tekton::task_variables::{TaskVariable, matrix_length};
 use tenon_tekton::v1::{
     IncludeParams, Matrix, Param, ParamSpec, ParamValue, PipelineRunSpec, PipelineSpec,
     PipelineTask,
@@ -71,6 +72,20 @@ fn object_name(document: &Document) -> &str {
 }
 
 impl TaskInPipeline<'_> {
+    /// Replaces `$(tasks.NAME.matrix.length)` for each matrix without variables. The lengths are
+    /// those of the whole Pipeline, even if only some combinations run.
+    fn replace_matrix_lengths(&self, task: &mut PipelineTask, budget: &Budget) {
+        let mut with = Replacements::new(budget);
+        for other in self.spec.tasks.iter().chain(&self.spec.finally) {
+            let Some(matrix) = &other.matrix else { continue };
+            if !json!(matrix).to_string().contains("$(") {
+                let length = matrix_length(matrix).to_string();
+                with.set(format!("tasks.{}.matrix.length", other.name), length);
+            }
+        }
+        apply_to_pipeline_task(task, &with);
+    }
+
     /// Creates the `spec` of a PipelineRun that runs only this task of the Pipeline.
     pub(super) fn single_task_spec(&self, request: &RunRequest) -> Result<Value> {
         let budget = Budget::new();
@@ -85,13 +100,14 @@ impl TaskInPipeline<'_> {
         let inputs = request.params.len() + request.workspaces.len() + of_run;
         budget.charge_operations(inputs.saturating_mul(names * OPERATIONS_PER_PAIR))?;
         let selected = self.read_selected_values(request, &task)?;
+        self.replace_matrix_lengths(&mut task, &budget);
         if let Some(matrix) = &mut task.matrix
             && !selected.is_empty()
         {
             *matrix = select_combinations(matrix, &selected, &budget)?
                 .ok_or_else(|| no_combination_error(&task.name, matrix, &selected))?;
         }
-        let required = RequiredResults::of_task(&task);
+        let required = RequiredResults::of_task(&task, selected.is_empty());
         let (given, missing) = required.read_values(request)?;
         if !missing.is_empty() {
             return Err(self.missing_inputs_error(request, &task, &missing));
@@ -323,18 +339,22 @@ fn no_combination_error(task: &str, matrix: &Matrix, selected: &SelectedValues) 
 
 /// The results and statuses of other tasks that a task refers to. The other tasks do not run, so
 /// the user must pass the values.
+#[derive(Default)]
 struct RequiredResults {
     results: BTreeSet<(String, String)>,
     /// The variables that refer to the status of other tasks, for example `tasks.build.status` and
     /// `tasks.status`.
     outcomes: BTreeSet<String>,
+    /// The variables that count the TaskRuns or the results of a matrix.
+    lengths: BTreeSet<String>,
 }
 
 impl RequiredResults {
-    fn of_task(task: &PipelineTask) -> RequiredResults {
+    /// `runs_whole_matrix` is false if the user has selected some combinations of the task.
+    fn of_task(task: &PipelineTask, runs_whole_matrix: bool) -> RequiredResults {
         // References contain no characters that JSON escapes.
         let text = json!(task).to_string();
-        let mut required = RequiredResults { results: BTreeSet::new(), outcomes: BTreeSet::new() };
+        let mut required = RequiredResults::default();
         for expression in expressions(&text) {
             if let Some(reference) = parse(expression) {
                 required.results.insert((reference.pipeline_task, reference.result));
@@ -342,6 +362,15 @@ impl RequiredResults {
                 && (expression.ends_with(".status") || expression.ends_with(".reason"))
             {
                 required.outcomes.insert(expression.to_owned());
+            }
+            let is_unknown_length = match TaskVariable::parse(expression) {
+                Some(TaskVariable::MatrixLength { task: name }) => {
+                    name != task.name || !runs_whole_matrix
+                }
+                variable => matches!(variable, Some(TaskVariable::ResultLength { .. })),
+            };
+            if is_unknown_length {
+                required.lengths.insert(expression.to_owned());
             }
         }
         required
@@ -351,7 +380,7 @@ impl RequiredResults {
     /// tasks.
     fn names(&self) -> impl Iterator<Item = String> {
         let results = self.results.iter().map(|(task, result)| param_name(task, result));
-        results.chain(self.outcomes.iter().cloned())
+        results.chain(self.outcomes.iter().chain(&self.lengths).cloned())
     }
 
     /// Reads the results and statuses of other tasks from the request. Also returns the names of
@@ -402,6 +431,11 @@ impl RequiredResults {
         for outcome in &self.outcomes {
             let value = given.get(outcome).and_then(ParamValue::as_str).unwrap_or(DEFAULT_STATUS);
             with.set(outcome.clone(), value);
+        }
+        for length in &self.lengths {
+            if let Some(value) = given.get(length).and_then(ParamValue::as_str) {
+                with.set(length.clone(), value);
+            }
         }
         apply_to_pipeline_task(task, &with);
     }

@@ -15,8 +15,8 @@ use tenon_tekton::substitute::{Replacements, apply_to_task_spec};
 use tenon_tekton::taskrun::{ChildInput, build};
 use tenon_tekton::v1::TaskRunResult;
 
-use super::TaskPosition;
 use super::state::{Child, PipelineState};
+use super::{TaskPosition, variables};
 use crate::Time;
 use crate::event::MatrixCell;
 use crate::event_buffer::{EventBuffer, non_empty};
@@ -37,6 +37,26 @@ pub(super) struct ChildTemplate {
 }
 
 impl ChildTemplate {
+    /// Replaces the sizes of matrices, the statuses of tasks and the number of retries in a Task
+    /// that is embedded in the Pipeline.
+    fn apply_variables(
+        &mut self,
+        pipeline: &PipelineState,
+        index: usize,
+        budget: &Budget,
+    ) -> Result<(), Exceeded> {
+        let Some(resolved) = self.resolved.as_mut().filter(|task| task.name.is_none()) else {
+            return Ok(());
+        };
+        let with = variables::find_values(pipeline, index, &resolved.spec, budget);
+        if !with.is_empty() {
+            let mut copy = budget.copy::<ResolvedTask>(resolved)?;
+            apply_to_task_spec(&mut copy.spec, &with);
+            *resolved = Arc::new(copy);
+        }
+        budget.check()
+    }
+
     /// Returns the combination of matrix params for the TaskRun or CustomRun with this index.
     /// `None` if the task has no matrix.
     pub(super) fn matrix_cell(&self, task: &str, position: usize) -> Option<MatrixCell> {
@@ -63,7 +83,11 @@ impl Run {
         let Some(pipeline) = &mut self.pipeline else {
             return Ok(());
         };
-        let start = prepare_children(pipeline, &self.task_runs, index, &self.materials.budget)?;
+        let budget = &self.materials.budget;
+        let mut start = prepare_children(pipeline, &self.task_runs, index, budget)?;
+        if self.header.has_rules_of_generation_18() {
+            start.apply_variables(pipeline, index, budget)?;
+        }
         self.check_names(&start.names)?;
         for (position, name) in start.names.iter().enumerate() {
             if self.keep_row(now, log, (index, position), &start)? {
@@ -313,6 +337,8 @@ fn workspace_bindings(
 
 /// Returns the sizes of earlier matrix tasks: the number of TaskRuns and the length of each array
 /// result. The context is empty if this task's params reference none of these sizes.
+///
+/// Only runs before generation 18 need it. In later ones, [`variables`] has replaced the sizes.
 fn task_context(pipeline: &PipelineState, index: usize) -> TaskContext {
     let mut context = TaskContext::default();
     let asks = mentions_results_length(&pipeline.tasks[index].task);

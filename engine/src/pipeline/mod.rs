@@ -18,6 +18,7 @@ mod skip;
 mod state;
 mod status;
 mod timeouts;
+mod variables;
 
 pub(crate) use counters::TaskCounters;
 pub(crate) use fail_fast::FailFast;

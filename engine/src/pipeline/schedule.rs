@@ -6,7 +6,7 @@ use tenon_tekton::rejection::Rejection;
 
 use super::skip::{self, SkipReason, TaskDecision};
 use super::state::Child;
-use super::{CANCELLED_BY_PIPELINE, CANCELLED_BY_TIMEOUT};
+use super::{CANCELLED_BY_PIPELINE, CANCELLED_BY_TIMEOUT, variables};
 use crate::Time;
 use crate::command::CancelMode;
 use crate::event::{Kind, Status};
@@ -81,6 +81,17 @@ impl Run {
                 continue;
             }
             let before = state.skip.take();
+            if self.header.has_rules_of_generation_18()
+                && let Err(rejection) = variables::apply_to_task(
+                    pipeline,
+                    &self.task_runs,
+                    index,
+                    &self.materials.budget,
+                )
+            {
+                self.halt(now, log, rejection);
+                return;
+            }
             match skip::decide_task(
                 pipeline,
                 &self.task_runs,
@@ -151,6 +162,17 @@ impl Run {
                 aggregate,
                 &self.materials.budget,
             );
+            if self.header.has_rules_of_generation_18()
+                && let Err(rejection) = variables::apply_to_task(
+                    pipeline,
+                    &self.task_runs,
+                    index,
+                    &self.materials.budget,
+                )
+            {
+                self.halt(now, log, rejection);
+                return;
+            }
             let fate = skip::decide_finally_task(
                 pipeline,
                 &self.task_runs,
