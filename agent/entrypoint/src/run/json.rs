@@ -1,5 +1,5 @@
 //! Parses result files in the same way as Tekton. A result can be an array of strings, an object
-//! with strings, a string in quotation marks, or plain text.
+//! with strings, or plain text.
 //!
 //! All other JSON values are treated as plain text. The parser therefore needs no recursion and
 //! does not convert numbers. Other files with a known structure can be parsed with [`Parser`].
@@ -28,11 +28,7 @@ pub fn read_result(bytes: &[u8]) -> Value {
                 return Value::Object(object);
             }
         }
-        _ => {
-            if let Some(string) = Parser::new(&text).parse_all(Parser::string_or_null) {
-                return Value::Text(string);
-            }
-        }
+        _ => {}
     }
     Value::Text(text.into_owned())
 }
@@ -234,9 +230,9 @@ mod tests {
         let cases: &[(&[u8], Value)] = &[
             (b"", text("")),
             (b"plain\n", text("plain\n")),
-            (b"\"quoted\"\n", text("quoted")),
+            (b"\"quoted\"\n", text("\"quoted\"\n")),
             (b"\"unfinished", text("\"unfinished")),
-            (b"null", text("")),
+            (b"null", text("null")),
             (b"12", text("12")),
             (b"true", text("true")),
             (b"[]", array(&[])),

@@ -2,8 +2,9 @@
 //! command of a step. The references have the form `$(steps.S.results.R)`, optionally with `[i]`,
 //! `[*]` or `.key`.
 //!
-//! As in Tekton, an error does not stop the step. It is logged, and the remaining references are
-//! not replaced. A native step, however, fails if a result is not a regular file ([`NOT_A_FILE`]).
+//! As in Tekton, an error does not stop the step. It is logged, and the text with that reference
+//! stays unchanged. A native step, however, fails if a result is not a regular file
+//! ([`NOT_A_FILE`]).
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
@@ -30,26 +31,46 @@ enum Replacement {
 }
 
 impl StepResults<'_> {
-    /// Substitutes references to results of earlier steps. Like Tekton, it processes the
-    /// environment first, then the `when` expressions, then the command.
+    /// Substitutes references to results of earlier steps. A text with an error does not affect the
+    /// others. Returns the error that refuses the step if there is one, and otherwise the first.
     pub fn apply(
         &self,
         env: &mut BTreeMap<OsString, OsString>,
         when: &mut [When],
         argv: &mut Vec<String>,
     ) -> Result<(), String> {
+        let mut errors = Vec::new();
         for value in env.values_mut() {
             if let Some(text) = value.to_str().filter(|text| text.contains("$(steps.")) {
-                *value = self.replace_in_text(text)?.into();
+                match self.replace_in_text(text) {
+                    Ok(replaced) => *value = replaced.into(),
+                    Err(why) => errors.push(why),
+                }
             }
         }
         for when in when {
-            when.values = self.replace_in_list(&when.values)?;
-            when.input = self.replace_in_text(&when.input)?;
-            when.cel = self.replace_in_text(&when.cel)?;
+            self.apply_to_list(&mut when.values, &mut errors);
+            for text in [&mut when.input, &mut when.cel] {
+                match self.replace_in_text(text) {
+                    Ok(replaced) => *text = replaced,
+                    Err(why) => errors.push(why),
+                }
+            }
         }
-        *argv = self.replace_in_list(argv)?;
-        Ok(())
+        self.apply_to_list(argv, &mut errors);
+        errors.into_iter().min_by_key(|why| !why.ends_with(NOT_A_FILE)).map_or(Ok(()), Err)
+    }
+
+    fn apply_to_list(&self, texts: &mut Vec<String>, errors: &mut Vec<String>) {
+        for text in std::mem::take(texts) {
+            match self.replace_in_item(&text) {
+                Ok(replaced) => texts.extend(replaced),
+                Err(why) => {
+                    errors.push(why);
+                    texts.push(text);
+                }
+            }
+        }
     }
 
     /// Replaces the references to results of earlier steps in a text. References to whole arrays
@@ -66,31 +87,24 @@ impl StepResults<'_> {
         Ok(replaced)
     }
 
-    /// Substitutes references to results of earlier steps in a list of strings. An element that is
-    /// just an array reference expands to all items of that array.
-    fn replace_in_list(&self, texts: &[String]) -> Result<Vec<String>, String> {
-        let mut replaced = Vec::with_capacity(texts.len());
-        for text in texts {
-            let mut current = vec![text.clone()];
-            for reference in references(text) {
-                match self.look_up(reference)? {
-                    Replacement::Array(values) if !values.is_empty() => {
-                        if text != reference {
-                            return Err("value must be in \"$(steps.<step-name>.results.<result-name>[*])\" format, \
-                                        when using array results"
-                                .to_owned());
-                        }
-                        current = values;
-                    }
-                    Replacement::Array(_) => current = vec![current[0].replace(reference, "")],
-                    Replacement::Text(value) => {
-                        current = vec![current[0].replace(reference, &value)];
-                    }
+    /// Substitutes references to results of earlier steps in an item of a list. An item that is just
+    /// an array reference expands to all items of that array.
+    fn replace_in_item(&self, text: &str) -> Result<Vec<String>, String> {
+        let mut replaced = text.to_owned();
+        for reference in references(text) {
+            let value = match self.look_up(reference)? {
+                Replacement::Array(values) if values.is_empty() => String::new(),
+                Replacement::Array(values) if text == reference => return Ok(values),
+                Replacement::Array(_) => {
+                    return Err("value must be in \"$(steps.<step-name>.results.<result-name>[*])\" format, \
+                                when using array results"
+                        .to_owned());
                 }
-            }
-            replaced.append(&mut current);
+                Replacement::Text(value) => value,
+            };
+            replaced = replaced.replace(reference, &value);
         }
-        Ok(replaced)
+        Ok(vec![replaced])
     }
 
     /// Reads a file in the directory of an earlier step.
@@ -123,8 +137,10 @@ impl StepResults<'_> {
         };
         let bytes = self.read_file(step, &Path::new("results").join(result));
         let bytes = bytes.map_err(|why| format!("{}: {why}", not_found()))?;
-        let value = read_result(&bytes);
-        match (value, key, index) {
+        if key.is_none() && index.is_none() {
+            return Ok(Replacement::Text(String::from_utf8_lossy(&bytes).into_owned()));
+        }
+        match (read_result(&bytes), key, index) {
             (Value::Object(mut object), Some(key), _) => {
                 Ok(Replacement::Text(object.remove(key).unwrap_or_default()))
             }
@@ -136,7 +152,6 @@ impl StepResults<'_> {
                 }
                 Ok(Replacement::Text(array.swap_remove(index)))
             }
-            (Value::Text(text), None, None) => Ok(Replacement::Text(text)),
             // If the type of the value does not match the reference, the result is empty, as in
             // Tekton.
             _ => Ok(Replacement::Text(String::new())),
@@ -207,19 +222,18 @@ mod tests {
         let cases: &[(&str, &[&str])] = &[
             ("plain $(x) $(steps.a.path)", &["plain $(x) $(steps.a.path)"]),
             ("$(steps.a.results.text)", &["x y\n"]),
-            ("<$(steps.a.results.text)|$(steps.a.results.quoted)>", &["<x y\n|q>"]),
+            ("<$(steps.a.results.text)|$(steps.a.results.quoted)>", &["<x y\n|\"q\">"]),
             ("$(steps.a.results.list[*])", &["1", "two words"]),
             ("$(steps.a.results.list[1])!", &["two words!"]),
             ("$(steps.a.results.none[*])", &[""]),
             ("$(steps.a.results.object.k)", &["v"]),
             ("$(steps.a.results.object.other)", &[""]),
-            ("$(steps.a.results.list)", &[""]),
+            ("$(steps.a.results.list)", &["[\"1\",\"two words\"]"]),
+            ("$(steps.a.results.none) $(steps.a.results.object)", &["[] {\"k\":\"v\"}"]),
             ("$(steps.a.results.text[0])", &[""]),
         ];
         for (given, want) in cases {
-            let given = ["sh".to_owned(), (*given).to_owned()];
-            let got = results.replace_in_list(&given).unwrap();
-            assert_eq!(&got[1..], *want, "{}", given[1]);
+            assert_eq!(results.replace_in_item(given).unwrap(), *want, "{given}");
         }
     }
 
@@ -234,7 +248,7 @@ mod tests {
             ("x$(steps.a.results.list[*])", "value must be in"),
             ("$(steps.a.results.object.k.deeper)", "failed to find replacement"),
         ] {
-            let error = results.replace_in_list(&[given.to_owned()]).unwrap_err();
+            let error = results.replace_in_item(given).unwrap_err();
             assert!(error.contains(want), "{given}: {error}");
         }
     }
@@ -256,9 +270,25 @@ mod tests {
         let mut argv = vec!["echo".to_owned()];
         results.apply(&mut env, &mut when, &mut argv).unwrap();
         assert_eq!(env[OsStr::new("L")], "len=x y\n");
-        assert_eq!(when[0].input, "q");
+        assert_eq!(when[0].input, "\"q\"");
         assert_eq!(when[0].values, ["1", "two words", "q"]);
         assert_eq!(argv, ["echo"]);
+    }
+
+    #[test]
+    fn a_missing_result_does_not_keep_a_condition_from_its_values() {
+        let directory = steps();
+        let results = StepResults { steps_dir: directory.path(), is_confined: false };
+        let mut env = BTreeMap::from([("A".into(), "$(steps.a.results.absent)".into())]);
+        let mut when = [When {
+            input: "$(steps.a.results.none)".into(),
+            operator: WhenOperator::In,
+            values: vec!["[]".into()],
+            cel: String::new(),
+        }];
+        assert!(results.apply(&mut env, &mut when, &mut Vec::new()).is_err());
+        assert_eq!(env[OsStr::new("A")], "$(steps.a.results.absent)");
+        assert_eq!(when[0].input, "[]");
     }
 
     #[test]
