@@ -42,8 +42,7 @@ pub async fn find_other_summaries<S: Store>(
         shown.filter_map(|shown| shown.name.strip_prefix(&start)).map(str::to_owned).collect();
     if !is_required(&own) {
         names.insert(SUMMARY.to_owned());
-        names.extend(event.number.map(|_| name_summary_for(&event.target_branch)));
-        names.extend(event.merge_group().map(|(base, _)| name_summary_for(base)));
+        names.extend(event.merge_target().map(name_summary_for));
     }
     names.retain(|name| *name != own && is_required(name));
     Ok(names)

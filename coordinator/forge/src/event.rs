@@ -55,9 +55,13 @@ pub struct Event {
     /// for path filters. Empty if it had processed none, and `None` if this is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub processed: Option<String>,
-    /// The branch that was pushed to, or the base branch of a pull request. A tag has its full
-    /// name, and so does a branch whose name begins with `refs/`. See [`Event::full_ref`].
+    /// The branch that was pushed to, or the [target](Event::merge_target) of a pull request. A tag
+    /// has its full name, and so does a branch whose name begins with `refs/`. See
+    /// [`Event::full_ref`].
     pub target_branch: String,
+    /// For a merge group, the branch of its queue. Empty if only the name of the group shows it.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub queue_base: String,
     /// For a pull request or a merge group, the repository's main branch. Empty if it is unknown, or
     /// unless [`crate::Forge::requires_statuses_by_name`].
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -168,7 +172,7 @@ impl Event {
         self.kind == EventKind::Comment || !self.comment.is_empty()
     }
 
-    /// Returns the full name of the pushed branch or tag, or of the base branch of a pull request.
+    /// Returns the full name of the pushed branch or tag, or of the target of a pull request.
     pub fn full_ref(&self) -> String {
         to_full_ref(&self.target_branch)
     }
@@ -200,19 +204,6 @@ impl Event {
             (None, Some(tag)) => format!("tag {tag}"),
             (None, None) => format!("branch {}", self.target_branch),
         }
-    }
-
-    /// Returns whether the event belongs to a pull request or to a group of a merge queue.
-    pub fn is_proposal(&self) -> bool {
-        self.number.is_some() || self.merge_group().is_some()
-    }
-
-    /// Returns the branch into which a pull request or merge group is merged, unless that is or may be
-    /// the main branch.
-    pub fn other_target(&self) -> Option<&str> {
-        let of_request = self.number.map(|_| &*self.target_branch);
-        let target = of_request.or(self.merge_group().map(|(base, _)| base))?;
-        (!self.main_branch.is_empty() && target != self.main_branch).then_some(target)
     }
 
     /// Returns whether `commit` is a complete commit ID.

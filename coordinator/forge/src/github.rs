@@ -7,6 +7,7 @@ use crate::event::{AuthorTrust, Event, EventKind, LABEL_ADDED_EVENT};
 use crate::forge::Forge;
 use crate::json::{flag, has_skip_marker, is_zero_commit, list, number, text, title, value_at};
 use crate::refs::{from_branch, from_tag, is_own_branch, parse_ref_name};
+use crate::target::read_target;
 use crate::webhook::WebhookContent;
 
 pub fn parse_webhook(name: &str, forge: Forge, body: &Value) -> WebhookContent {
@@ -98,6 +99,8 @@ fn parse_pull_request_event(body: &Value) -> Result<Event, String> {
         "opened" => event.is_opening = true,
         "synchronize" | "synchronized" => {}
         "ready_for_review" => event.is_edit = true,
+        // The target of a pull request is now that of its stack, or its own base branch again.
+        "stacked" | "unstacked" if is_open => event.is_edit = true,
         "edited" if is_open && changes_selection(body) => event.is_edit = true,
         // When the pull request was closed, its runs were cancelled. They have to start again.
         "reopened" => event.anew = true,
@@ -202,8 +205,7 @@ fn parse_check_request(name: &str, body: &Value) -> Result<Event, String> {
              comment /retest on the pull request instead"
             .to_owned());
     }
-    let target_branch =
-        request.map_or_else(|| branch.clone(), |request| from_branch(&text(request, "base.ref")));
+    let target_branch = request.map_or_else(|| branch.clone(), read_target);
     // The name of a check has the form `PREFIX / PIPELINERUN`, see
     // `Repository::commit_status_name`. A source such as `(branch test)` may follow.
     let check = text(body, "check_run.name");
@@ -246,7 +248,7 @@ pub fn parse_pull_request(request: &Value) -> Event {
     Event {
         kind: EventKind::Request,
         commit: text(request, "head.sha"),
-        target_branch: from_branch(&text(request, "base.ref")),
+        target_branch: read_target(request),
         main_branch: from_branch(&text(request, "base.repo.default_branch")),
         source_branch,
         is_on_own_branch,

@@ -46,6 +46,7 @@ mod review;
 mod run_permissions;
 mod status;
 pub mod status_rights;
+mod target;
 #[cfg(test)]
 mod tests;
 mod webhook;

@@ -58,6 +58,10 @@ pub fn complete_payload(
         for name in ["base", "draft", "labels"] {
             request.insert(name.to_owned(), current.body["pull_request"][name].clone());
         }
+        match current.body["pull_request"].get("stack") {
+            Some(stack) => request.insert("stack".to_owned(), stack.clone()),
+            None => request.remove("stack"),
+        };
     }
     // In GitLab's webhook for a comment, `object_attributes` describes only the comment.
     if let Some(request) = body.get("merge_request").cloned()
@@ -142,8 +146,9 @@ fn describe_merge_group(repository: &Repository, event: &Event, commit: PushedCo
     let number = number.parse::<u64>().ok();
     let labels: Vec<Value> = event.labels.iter().map(|name| json!({"name": name})).collect();
     let described = describe_repository(repository, commit);
+    let pulls = if repository.forge == Some(Forge::Gitea) { "pulls" } else { "pull" };
     let page = format!(
-        "{}/pull/{}",
+        "{}/{pulls}/{}",
         crate::json::text(&described, "html_url"),
         number.unwrap_or_default()
     );

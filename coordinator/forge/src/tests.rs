@@ -3,6 +3,7 @@
 mod admission;
 mod permissions;
 mod statuses;
+mod targets;
 
 use std::collections::BTreeMap;
 

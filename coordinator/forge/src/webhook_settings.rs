@@ -44,7 +44,8 @@ impl Forge {
             Forge::GitHub => "pushes, pull requests, issue comments and commit comments",
             Forge::GitLab => "pushes, tag pushes, merge requests and comments",
             Forge::Gitea => {
-                "push, delete, pull request, and pull request synchronized, labeled and comment"
+                "push, delete, merge group, pull request, and pull request synchronized, labeled \
+                 and comment"
             }
             Forge::Bitbucket | Forge::BitbucketServer => {
                 "pushes, and pull requests that are created, updated, merged, declined, deleted \
@@ -148,7 +149,7 @@ fn build_body(forge: Forge, settings: WebhookSettings<'_>, is_new: bool) -> Valu
             "type": "gitea", "active": true, "config": config,
             "events": [
                 "push", "delete", "pull_request_only", "pull_request_sync", "pull_request_label",
-                "pull_request_comment",
+                "pull_request_comment", "merge_group",
             ],
         }),
         Forge::GitLab => json!({

@@ -5,6 +5,7 @@
 //! Each step can be repeated by the same leader or by the next one. The files of a commit never
 //! change, and the idempotency keys prevent a run from starting twice.
 
+mod merge_groups;
 mod replies;
 
 use tenon_checks::{
@@ -102,6 +103,7 @@ impl RepositoryWorker {
         outcome: &mut DeliveryOutcome,
     ) -> Result<(), StepError> {
         let repository = store.repository;
+        merge_groups::recognise_merge_group(store, event).await?;
         if event.kind == EventKind::Deleted {
             outcome.add_message(event, format!("{} was deleted", event.target_branch));
             return self.end_branch(store, event).await;
