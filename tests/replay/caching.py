@@ -34,8 +34,7 @@ def task_keys(cluster):
 
     def run(annotations):
         checkout = task("checkout", "echo source > source", workspaces=WORKSPACES)
-        # The agent warns about the pattern that matches nothing.
-        annotations = {"tenon.dev/inputs": "source, missing"} | annotations
+        annotations = {"tenon.dev/inputs": "source, optional:missing"} | annotations
         script = "{ echo 1..1; echo ok 1 good; } > out.tap"
         test = task("test", script, annotations, workspaces=WORKSPACES, runAfter=["checkout"])
         document = pipeline_run("keys", checkout, test, workspaces=CLAIM_TEMPLATE)

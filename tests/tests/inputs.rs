@@ -138,10 +138,11 @@ fn a_forgotten_input_fails_the_task_and_its_changes_are_still_applied() {
     let tenon = Tenon::containers();
     tenon.file("app/src/a", "one");
     tenon.file("app/config", "needed");
-    let yaml = pipeline(&[task("build", Some("src, scr"), "echo started > log; cat config")]);
+    let yaml =
+        pipeline(&[task("build", Some("src, optional:scr"), "echo started > log; cat config")]);
     let output = tenon.run(&yaml, &["-w", "source=app"]).expect(5);
     let text = output.stdout + &output.stderr;
-    for expected in ["No such file", "only saw its inputs (1 file)", "\"scr\" matches no file"] {
+    for expected in ["No such file", "only saw its inputs (1 file)"] {
         assert!(text.contains(expected), "{expected} in {text}");
     }
     assert_eq!(read(&tenon.dir().join("app/log")), "started\n");
@@ -163,12 +164,11 @@ fn appending_to_a_forgotten_input_fails_the_task_and_keeps_the_file() {
     assert_refused(run("src"));
     assert_eq!(read(&changelog), "old\n");
 
-    // A result that was cached without the file is refused too.
+    // A result that was cached without the file is not used, and the task now sees the file.
     fs::remove_file(&changelog).unwrap();
     assert_cache_status(&run("src").expect(0), "release", "stored");
     tenon.file("app/CHANGELOG", "old\n");
-    assert_refused(run("src"));
-    run("src, CHANGELOG").expect(0);
+    assert_cache_status(&run("src").expect(0), "release", "stored");
     assert_eq!(read(&changelog), "old\nnew\n");
 
     let checkout = task("checkout", None, "mkdir src; echo old > CHANGELOG");
@@ -178,7 +178,6 @@ fn appending_to_a_forgotten_input_fails_the_task_and_keeps_the_file() {
 #[test]
 fn a_cached_directory_is_neither_an_input_nor_an_output() {
     let tenon = Tenon::containers();
-    tenon.file("app/target/count", "of the user");
     let mut build = task("build", Some("."), "cat src/a >> target/count; cat target/count");
     build["taskSpec"]["metadata"]["annotations"]["tenon.dev/cache-paths"] = "target".into();
     let run = |source: &str| {
@@ -188,10 +187,24 @@ fn a_cached_directory_is_neither_an_input_nor_an_output() {
     };
     assert_eq!(run("1").log(), ["1"]);
     assert_eq!(run("2").log(), ["12"]);
-    assert_eq!(read(&tenon.dir().join("app/target/count")), "of the user");
-    fs::remove_dir_all(tenon.dir().join("app/target")).unwrap();
     assert_cache_status(&run("1"), "build", "hit");
     assert!(!tenon.dir().join("app/target").exists());
+
+    tenon.file("app/target/count", "of the user, ");
+    assert_eq!(run("1").log(), ["of the user, 1"]);
+}
+
+#[test]
+fn a_task_sees_all_files_after_an_unmatched_pattern_and_in_a_retry() {
+    let checkout = task("checkout", None, "mkdir src tests; touch src/a tests/b");
+    let typo = task("typo", Some("src, test"), "ls tests");
+    let script = "echo $TENON_ATTEMPT >> report; [ $TENON_ATTEMPT = 2 ] && cat report";
+    let mut flaky = task("flaky", Some("src"), script);
+    flaky["retries"] = 1.into();
+    let yaml = run_with_claim(&[checkout, typo, flaky]);
+    let output = Tenon::containers().run(&yaml, &["-o", "json"]).expect(0);
+    assert_eq!(output.log(), ["b", "1", "2"]);
+    assert_cache_status(&output, "typo", "not-cached");
 }
 
 #[test]

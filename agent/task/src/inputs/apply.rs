@@ -22,31 +22,19 @@ use super::workspace::Workspace;
 /// The start of the name under which a file is written before it replaces its predecessor.
 pub const TEMPORARY_PREFIX: &str = ".tenon-partial-";
 
-/// The paths that need the attention of the user after changes were applied.
-#[derive(Debug, Default)]
-pub struct Conflicts {
-    /// The paths that somebody else has changed since the task started, and that were left alone.
-    pub kept: Vec<PathBuf>,
-    /// The paths that somebody else has changed since the task started, and that were replaced.
-    pub overwritten: Vec<PathBuf>,
-    /// The outputs of earlier runs of the task that remain beside its new ones.
-    pub outdated: Vec<PathBuf>,
-}
-
 /// Applies the changes of one task to one workspace.
 pub struct Applier<'a> {
     workspace: &'a Workspace,
     /// Opens the content of a new or changed file.
     open: &'a mut dyn FnMut(&Entry) -> io::Result<File>,
-    /// The earlier outputs of the task that its changes replace, sorted by their paths.
-    earlier_outputs: &'a [Entry],
     sharing: Sharing,
     temporary: String,
     /// For cached changes: the time of the newest input, and the time that restored files get.
     cached_times: Option<(i64, i64)>,
     /// The states that directories get at the end, because they must be writable until then.
     directories: BTreeMap<PathBuf, Entry>,
-    conflicts: Conflicts,
+    /// The paths that somebody else has changed since the task started, and that were left alone.
+    conflicts: Vec<PathBuf>,
 }
 
 impl<'a> Applier<'a> {
@@ -55,7 +43,6 @@ impl<'a> Applier<'a> {
     pub fn new(
         workspace: &'a Workspace,
         open: &'a mut dyn FnMut(&Entry) -> io::Result<File>,
-        earlier_outputs: &'a [Entry],
         id: &str,
         newest_input_ns: Option<i64>,
     ) -> Applier<'a> {
@@ -65,17 +52,17 @@ impl<'a> Applier<'a> {
         Applier {
             workspace,
             open,
-            earlier_outputs,
             sharing: Sharing::IntendedOwner,
             temporary: format!("{TEMPORARY_PREFIX}{id}"),
             cached_times: newest_input_ns.map(|it| (it, now_ns.max(it.saturating_add(1_000)))),
             directories: BTreeMap::new(),
-            conflicts: Conflicts::default(),
+            conflicts: Vec::new(),
         }
     }
 
-    /// Applies changes that are sorted by their paths.
-    pub fn apply(mut self, changes: &[Change]) -> io::Result<Conflicts> {
+    /// Applies changes that are sorted by their paths. Returns the paths that were skipped, because
+    /// somebody else has changed them.
+    pub fn apply(mut self, changes: &[Change]) -> io::Result<Vec<PathBuf>> {
         let mut tree = self.workspace.open()?;
         if self.workspace.is_lent {
             self.sharing = tree.root.sharing_of_lent_directory();
@@ -116,17 +103,14 @@ impl<'a> Applier<'a> {
         let Some((parent, name)) = tree.parent_of(before.path())? else { return Ok(()) };
         let Some(node) = parent.child(name)? else { return Ok(()) };
         let current = read_state(&node, before.path(), &[Some(before)])?;
-        if current.is_directory() != before.is_directory() {
-            self.conflicts.kept.push(before.path().to_owned());
-            return Ok(());
-        }
-        if !current.has_content_of(before) && !self.may_overwrite(before.path()) {
+        if !current.has_content_of(before) {
+            self.conflicts.push(before.path().to_owned());
             return Ok(());
         }
         self.make_writable(parent, before.path())?;
         let flags = if current.is_directory() { AtFlags::REMOVEDIR } else { AtFlags::empty() };
         match unlinkat(parent, name, flags) {
-            // The directory contains files that the task could not see, or is a mount point.
+            // The directory is a mount point, or contains one.
             Ok(()) | Err(Errno::NOENT | Errno::NOTEMPTY | Errno::EXIST | Errno::BUSY) => Ok(()),
             Err(error) => Err(error.into()),
         }
@@ -134,8 +118,9 @@ impl<'a> Applier<'a> {
 
     fn write(&mut self, tree: &mut Tree, before: Option<&Entry>, after: &Entry) -> io::Result<()> {
         let path = after.path();
+        let keeps_content = before.is_some_and(|before| before.has_content_of(after));
         let Some((parent, name)) = tree.parent_of(path)? else {
-            self.conflicts.kept.push(path.to_owned());
+            self.conflicts.extend((!keeps_content).then(|| path.to_owned()));
             return Ok(());
         };
         let mut wanted = after.clone();
@@ -145,7 +130,8 @@ impl<'a> Applier<'a> {
             if self.workspace.has_user_data && after.is_file() { SET_ID_BITS } else { 0 };
         wanted.mode &= !forbidden;
         let Some(node) = parent.child(name)? else {
-            if before.is_some() && !self.may_overwrite(path) {
+            if before.is_some() {
+                self.conflicts.extend((!keeps_content).then(|| path.to_owned()));
                 return Ok(());
             }
             return self.create(parent, name, &wanted);
@@ -170,38 +156,22 @@ impl<'a> Applier<'a> {
         if current.has_content_of(after) {
             return self.update(parent, name, &node, &current, &wanted);
         }
-        if before.is_some_and(|before| !current.has_content_of(before)) && !self.may_overwrite(path)
-        {
+        if keeps_content {
+            // The task has only changed attributes, and somebody else the content.
+            let can_merge = current.kind == after.kind && node.is_own();
+            return if can_merge { node.set_access(&wanted, self.sharing) } else { Ok(()) };
+        }
+        if current.kind() != Kind::Special && !before.is_some_and(|it| current.has_content_of(it)) {
+            self.conflicts.push(path.to_owned());
             return Ok(());
         }
         self.make_writable(parent, path)?;
         if current.is_directory() {
-            return match unlinkat(parent, name, AtFlags::REMOVEDIR) {
-                Err(Errno::NOTEMPTY | Errno::EXIST) => Err(io::Error::other(
-                    "the task has created a file, but the workspace has a directory with this name \
-                     that contains files which are not inputs",
-                )),
-                removed => removed.map_err(io::Error::from),
-            }
-            .and_then(|()| self.create(parent, name, &wanted));
-        }
-        let is_unseen = before.is_none() && current.kind() != Kind::Special;
-        if is_unseen && !self.is_earlier_output(&current) && !self.may_overwrite(path) {
-            return Ok(());
-        }
-        if after.is_directory() {
+            unlinkat(parent, name, AtFlags::REMOVEDIR)?;
+        } else if after.is_directory() {
             remove_file(parent, name)?;
         }
         self.create(parent, name, &wanted)
-    }
-
-    /// Returns whether a file or link is an earlier output that has not changed since it was read.
-    fn is_earlier_output(&self, current: &Entry) -> bool {
-        let found = self.earlier_outputs.binary_search_by(|it| it.path().cmp(current.path()));
-        found.is_ok_and(|index| {
-            let output = &self.earlier_outputs[index];
-            (output.size, output.modified_ns) == (current.size, current.modified_ns)
-        })
     }
 
     /// Sets the attributes of a file or link that already has the right content.
@@ -260,15 +230,6 @@ impl<'a> Applier<'a> {
         created
     }
 
-    /// Records that somebody else has changed a path which the task has changed too. Returns whether
-    /// the task wins, as it would without a view. It never does in a directory of the user.
-    fn may_overwrite(&mut self, path: &Path) -> bool {
-        let Conflicts { kept, overwritten, .. } = &mut self.conflicts;
-        let paths = if self.workspace.has_user_data { kept } else { overwritten };
-        paths.push(path.to_owned());
-        !self.workspace.has_user_data
-    }
-
     /// Allows the agent to change the entries of the directory that contains `child`, until the end.
     fn make_writable(&mut self, parent: &Node, child: &Path) -> io::Result<()> {
         if parent.metadata.mode() & 0o700 == 0o700 || parent.is_writable() {
@@ -289,7 +250,7 @@ fn remove_file(parent: &Node, name: &OsStr) -> io::Result<()> {
 }
 
 /// Returns the state of an entry. A file is only read if it can be equal to one of `expected`.
-fn read_state(node: &Node, path: &Path, expected: &[Option<&Entry>]) -> io::Result<Entry> {
+pub fn read_state(node: &Node, path: &Path, expected: &[Option<&Entry>]) -> io::Result<Entry> {
     let mut state = node.describe(path)?;
     let may_be_equal = |other: &&Entry| other.is_file() && other.size == state.size;
     if state.is_file() && expected.iter().flatten().any(may_be_equal) {

@@ -1,6 +1,7 @@
 //! The file work for the inputs of one attempt. All functions block, and none needs containers.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
+use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -12,15 +13,19 @@ use tenon_confined::ConfinedDir;
 use tenon_proto::agent::v1::{ArtifactRequest, CachedInputs, InputsSnapshot};
 use tokio_util::sync::CancellationToken;
 
-use super::apply::{Applier, Conflicts, find_missing_files};
-use super::links::find_hidden_targets;
-use super::listing::{Entry, append_field, append_listing, describe_differences};
-use super::messages::{describe_hidden_target, describe_unseen};
+use super::apply::{Applier, find_missing_files};
+use super::conflicts::{Conflict, Obstacles, find_obstacles, lock_workspaces};
+use super::links::find_hidden_target;
+use super::listing::{Change, Entry, append_field, append_listing, describe_differences};
+use super::messages::{
+    describe_conflict, describe_hidden_target, describe_unmatched, describe_unseen,
+};
 use super::node::Tree;
-use super::outputs::{OutputHash, OutputList, find_replaced, hash_output, hash_outputs};
+use super::outputs::{OutputList, add_outputs};
 use super::owners::Owners;
 use super::patterns::Selection;
 use super::result::{self, CachedResult, Changes, Effects, open_download};
+use super::reuse::{find_mismatches, rebase};
 use super::scan::{Scan, hash_files};
 use super::view::View;
 use super::workspace::Workspace;
@@ -31,6 +36,8 @@ use crate::transfers::{MIN_FREE_BYTES, open_store};
 const DIGEST_VERSION: &[u8] = b"tenon-inputs-2";
 /// The name of the file that contains the [`State`] while the steps run.
 const STATE_FILE: &str = "state";
+/// The name of the file that exists once the agent has begun to apply the changes in the views.
+const APPLYING_FILE: &str = "applying";
 /// The maximum time to wait while another local run uses the chunk store.
 const STORE_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -70,8 +77,20 @@ impl State {
         }
     }
 
-    /// Returns the hash of the inputs. It is the same on all machines.
+    /// Returns the hash of the views. It starts with [`State::inputs_digest`], and is equal to it if
+    /// the views have no earlier outputs.
     pub fn digest(&self) -> String {
+        let mut digest = self.inputs_digest();
+        if self.workspaces.iter().any(|workspace| !workspace.outputs.is_empty()) {
+            let mut fields = Vec::new();
+            self.workspaces.iter().for_each(|each| append_listing(&mut fields, &each.outputs));
+            digest.push_str(&ChunkId::of(&fields).to_string()[..32]);
+        }
+        digest
+    }
+
+    /// Returns the hash of the inputs. It is the same on all machines.
+    pub fn inputs_digest(&self) -> String {
         let mut fields = DIGEST_VERSION.to_vec();
         for workspace in &self.workspaces {
             fields.extend((workspace.mounts.len() as u64).to_le_bytes());
@@ -90,6 +109,13 @@ impl State {
     pub fn inputs(&self) -> impl Iterator<Item = &Entry> {
         self.workspaces.iter().flat_map(|workspace| &workspace.inputs)
     }
+}
+
+/// The outcome of an attempt to use a cached result with the right inputs.
+pub enum Download {
+    Usable(Box<Effects>),
+    /// The steps must run, because this path differs from the one that the result has started from.
+    Mismatch(PathBuf),
 }
 
 /// The inputs of one attempt.
@@ -121,27 +147,63 @@ impl InputFiles {
         Ok(matched)
     }
 
-    /// Fails if [`InputFiles::select`] has found nothing, because a check that sees no files would
-    /// succeed. Returns warnings about links whose targets the steps cannot see.
-    pub fn check_selection(&self, matched: &[bool]) -> io::Result<Vec<String>> {
+    /// Fails if [`InputFiles::select`] has probably missed files, because a check that does not see
+    /// them would succeed.
+    pub fn check_selection(&self, matched: &[bool]) -> io::Result<()> {
         let State { patterns, workspaces, .. } = &self.state;
-        let including = patterns.iter().zip(matched).filter(|(text, _)| !text.starts_with('!'));
-        let has_match = including.map(|(_, is_matched)| *is_matched).max().unwrap_or(true);
-        if !has_match || !workspaces.iter().any(Workspace::has_inputs) {
-            return Err(io::Error::other(
-                "its patterns select no file (separate them with commas, and write `**/` to match \
-                 in all directories)",
-            ));
+        if let Some(problem) = describe_unmatched(patterns, matched) {
+            return Err(io::Error::other(problem));
         }
-        let mut warnings = Vec::new();
+        if !workspaces.iter().any(Workspace::has_inputs) {
+            return Err(io::Error::other("its patterns select no file"));
+        }
         for workspace in workspaces {
             let selection = Selection::new(patterns, workspace).map_err(io::Error::other)?;
-            let root = self.displayed_root(workspace);
-            for (link, target) in find_hidden_targets(workspace, &selection, &self.cancel)? {
-                warnings.push(describe_hidden_target(&root.join(link), &root.join(target)));
+            if let Some((link, target)) = find_hidden_target(workspace, &selection, &self.cancel)? {
+                let root = self.displayed_root(workspace);
+                let problem = describe_hidden_target(&root.join(link), &root.join(target));
+                return Err(io::Error::other(problem));
             }
         }
-        Ok(warnings)
+        Ok(())
+    }
+
+    /// Lists the earlier outputs in the real workspaces, and the files that match `patterns`.
+    pub fn select_outputs(&mut self, patterns: &[String]) -> io::Result<()> {
+        for index in 0..self.state.workspaces.len() {
+            let workspace = &self.state.workspaces[index];
+            let selection = Selection::new(patterns, workspace).map_err(io::Error::other)?;
+            let named =
+                Scan::inputs(&selection, &mut [], &self.cancel).run(&workspace.open()?.root)?;
+            let mut paths: Vec<PathBuf> = named.iter().map(|it| it.path().to_owned()).collect();
+            let mut needs_results = false;
+            if workspace.outlives_runs {
+                let listed = OutputList::new(&self.data_dir, &self.state.task, workspace).read()?;
+                // The task can have run on another agent, or in another directory.
+                needs_results = listed.is_empty() || !workspace.has_user_data;
+                paths.extend(listed);
+            }
+            add_outputs(&mut self.state.workspaces[index], paths, &self.cancel)?;
+            for position in (0..self.state.candidates.len()).filter(|_| needs_results) {
+                if let Some(result) = self.read_changes(&self.state.candidates[position], index) {
+                    self.add_outputs_of(&result, index)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the changes of a cached result in one workspace, or `None` if they are unreadable.
+    fn read_changes(&self, candidate: &CachedInputs, index: usize) -> Option<Changes> {
+        let effects = CachedResult::new(self.open_store().ok()?, candidate).effects().ok()?;
+        effects.workspaces.into_iter().nth(index)
+    }
+
+    /// Lists the entries of a workspace that are at the paths of the output files of a result.
+    fn add_outputs_of(&mut self, result: &Changes, index: usize) -> io::Result<()> {
+        let files = result.outputs().filter(|entry| !entry.is_directory());
+        let paths = files.map(|entry| entry.path().to_owned()).collect();
+        add_outputs(&mut self.state.workspaces[index], paths, &self.cancel)
     }
 
     /// Reads the selected files in the real workspaces. This is enough to find a cached result.
@@ -157,7 +219,10 @@ impl InputFiles {
     pub fn create_views(&mut self) -> io::Result<()> {
         make_dir(&self.dir, 0o700)?;
         for (index, workspace) in self.state.workspaces.iter_mut().enumerate() {
-            workspace.inputs = View::new(&self.dir, index).create(workspace, &self.cancel)?;
+            let copies = View::new(&self.dir, index).create(workspace, &self.cancel)?;
+            let (outputs, inputs) =
+                copies.into_iter().partition(|it| workspace.is_output(it.path()));
+            (workspace.outputs, workspace.inputs) = (outputs, inputs);
         }
         Ok(())
     }
@@ -199,13 +264,19 @@ impl InputFiles {
 
     /// Fetches and checks everything that is needed to use a cached result, and makes its artifacts
     /// available to the current run. Does not change the workspaces.
-    pub fn download(&self, candidate: &CachedInputs) -> io::Result<Effects> {
+    pub fn download(&mut self, candidate: &CachedInputs) -> io::Result<Download> {
         let result = CachedResult::new(self.open_store()?, candidate);
         let mut effects = result.effects()?;
         if effects.workspaces.len() != self.state.workspaces.len() {
             return Err(ErrorKind::InvalidData.into());
         }
         self.owners.translate_to_machine(&mut effects);
+        for (index, changes) in effects.workspaces.iter_mut().enumerate() {
+            if let Some(path) = self.adapt_result(changes, index)? {
+                let root = self.displayed_root(&self.state.workspaces[index]);
+                return Ok(Download::Mismatch(root.join(path)));
+            }
+        }
         for (index, workspace) in self.state.workspaces.iter().enumerate() {
             let missing = find_missing_files(workspace, &effects.workspaces[index].changes)?;
             result.download(index, &missing, &self.downloads())?;
@@ -221,19 +292,56 @@ impl InputFiles {
                 open_store(self.cluster_store.clone(), request).map_err(io::Error::other)?;
             copy_artifact(&artifact.snapshot, &*result.store, &*store)?;
         }
-        Ok(effects)
+        Ok(Download::Usable(Box::new(effects)))
+    }
+
+    /// Makes the changes of a cached result start from the outputs in a workspace. Returns a path if
+    /// this is impossible. The view then gets the files that the result would replace or remove.
+    fn adapt_result(&mut self, result: &mut Changes, index: usize) -> io::Result<Option<PathBuf>> {
+        self.add_outputs_of(result, index)?;
+        let workspace = &mut self.state.workspaces[index];
+        let outputs = workspace.outputs.clone();
+        workspace.outputs = hash_files(&mut workspace.open()?, outputs, &self.cancel)?;
+        if let Some(path) = self.find_mismatch(result, index) {
+            return Ok(Some(path));
+        }
+        rebase(result, &self.state.workspaces[index].outputs);
+        let Obstacles { changed, unseen } = self.find_obstacles(index, &result.changes, false)?;
+        let first = changed.first().or(unseen.first()).cloned();
+        add_outputs(&mut self.state.workspaces[index], unseen, &self.cancel)?;
+        Ok(first)
+    }
+
+    /// Returns an output that prevents the use of a result. In a directory of the user, a result
+    /// may replace the unchanged files of other results, because a fresh clone does not have them.
+    fn find_mismatch(&self, result: &Changes, index: usize) -> Option<PathBuf> {
+        let workspace = &self.state.workspaces[index];
+        let mut mismatches = find_mismatches(result, &workspace.outputs);
+        let may_replace =
+            workspace.has_user_data && mismatches.iter().all(|each| each.replaced.is_some());
+        for candidate in self.state.candidates.iter().filter(|_| may_replace) {
+            if mismatches.is_empty() {
+                break;
+            }
+            let Some(other) = self.read_changes(candidate, index) else { continue };
+            let written = other.changes.iter().filter(|change| !change.is_append);
+            let written: HashMap<&Path, &Entry> = written
+                .filter_map(|change| Some((change.path(), change.after.as_ref()?)))
+                .collect();
+            mismatches.retain(|mismatch| {
+                let pair = mismatch.replaced.zip(written.get(mismatch.path));
+                !pair.is_some_and(|(current, written)| current.has_content_of(written))
+            });
+        }
+        mismatches.first().map(|mismatch| mismatch.path.to_owned())
     }
 
     /// Applies the changes of a result that [`InputFiles::download`] has fetched.
-    pub fn apply_cached(
-        &self,
-        candidate: &CachedInputs,
-        effects: &Effects,
-    ) -> io::Result<Vec<Conflicts>> {
-        let earlier = self.find_earlier_outputs(effects)?;
+    pub fn apply_cached(&self, candidate: &CachedInputs, effects: &Effects) -> io::Result<()> {
+        let _locks = self.lock_and_check(effects, false)?;
         let files = self.state.inputs().filter(|entry| !entry.is_directory());
         let newest_ns = files.map(|entry| entry.modified_ns).max().unwrap_or(0);
-        let (dir, mut applied) = (self.downloads(), Vec::new());
+        let dir = self.downloads();
         for (index, changes) in effects.workspaces.iter().enumerate() {
             let mut open = |file: &Entry| match open_download(&dir, file) {
                 // The workspace had this file during the download.
@@ -244,94 +352,71 @@ impl InputFiles {
                 }
                 opened => opened,
             };
-            applied.push(self.apply(
-                index,
-                changes,
-                &earlier[index],
-                &mut open,
-                Some(newest_ns),
-            )?);
+            self.apply(index, changes, &mut open, Some(newest_ns))?;
         }
-        Ok(applied)
+        Ok(())
     }
 
     /// Applies the changes that the steps have made in the views.
-    pub fn apply_views(&self, effects: &Effects) -> io::Result<Vec<Conflicts>> {
-        let earlier = self.find_earlier_outputs(effects)?;
-        let apply_view = |(index, changes): (usize, &Changes)| {
+    pub fn apply_views(&self, effects: &Effects) -> io::Result<()> {
+        let dir = ConfinedDir::open(&self.dir)?;
+        let _locks = self.lock_and_check(effects, dir.metadata(APPLYING_FILE).is_ok())?;
+        dir.write(APPLYING_FILE, &[], 0o600)?;
+        for (index, changes) in effects.workspaces.iter().enumerate() {
             let mut view = Tree::open(&self.view(index).files())?;
-            let mut open = |file: &Entry| view.read(file.path());
-            self.apply(index, changes, &earlier[index], &mut open, None)
-        };
-        effects.workspaces.iter().enumerate().map(apply_view).collect()
-    }
-
-    /// Returns the earlier outputs of the task that its changes replace in each workspace. Fails if
-    /// they would replace any other file that is not an input.
-    fn find_earlier_outputs(&self, effects: &Effects) -> io::Result<Vec<Vec<Entry>>> {
-        let (mut outputs, mut unseen) = (Vec::new(), Vec::new());
-        for (index, Changes { changes }) in effects.workspaces.iter().enumerate() {
-            let workspace = &self.state.workspaces[index];
-            let replaced = find_replaced(workspace, changes)?;
-            let known = self.recognise_outputs(index, &replaced)?;
-            let (own, others): (Vec<Entry>, Vec<Entry>) =
-                replaced.into_iter().partition(|entry| known.contains(&hash_output(entry)));
-            outputs.push(own);
-            // An input that the task has not seen was created while it was running. This is a conflict.
-            let selection =
-                Selection::new(&self.state.patterns, workspace).map_err(io::Error::other)?;
-            for path in others.iter().map(Entry::path) {
-                if !selection.includes_file(path)? {
-                    unseen.push(self.displayed_root(workspace).join(path));
-                }
-            }
+            self.apply(index, changes, &mut |file: &Entry| view.read(file.path()), None)?;
         }
-        describe_unseen(&unseen).map_or(Ok(outputs), |message| Err(io::Error::other(message)))
+        Ok(())
     }
 
-    /// Returns hashes of the task's earlier outputs in a workspace, as far as they are needed to
-    /// recognise `entries`.
-    fn recognise_outputs(
+    /// Locks the changed workspaces, and records the outputs for the next attempt. Fails if the
+    /// changes would replace anything but the files that the steps have seen.
+    fn lock_and_check(&self, effects: &Effects, is_resumed: bool) -> io::Result<Vec<File>> {
+        let all = self.state.workspaces.iter().zip(&effects.workspaces);
+        let written = all.clone().filter(|(_, result)| !result.changes.is_empty());
+        let locks = lock_workspaces(&self.data_dir, written.map(|(workspace, _)| workspace))?;
+        let (mut changed, mut unseen) = (Vec::new(), Vec::new());
+        for (index, (workspace, result)) in all.enumerate() {
+            let obstacles = self.find_obstacles(index, &result.changes, is_resumed)?;
+            if workspace.outlives_runs {
+                let outputs = result.outputs().chain(&workspace.outputs).map(Entry::path);
+                let paths: Vec<&Path> =
+                    outputs.chain(obstacles.unseen.iter().map(PathBuf::as_path)).collect();
+                OutputList::new(&self.data_dir, &self.state.task, workspace).add(&paths)?;
+            }
+            let root = self.displayed_root(workspace);
+            changed.extend(obstacles.changed.iter().map(|path| root.join(path)));
+            unseen.extend(obstacles.unseen.iter().map(|path| root.join(path)));
+        }
+        refuse_conflicts(&changed)?;
+        describe_unseen(&unseen).map_or(Ok(locks), |message| Err(io::Error::other(message)))
+    }
+
+    fn find_obstacles(
         &self,
         index: usize,
-        entries: &[Entry],
-    ) -> io::Result<HashSet<OutputHash>> {
-        if entries.is_empty() {
-            return Ok(HashSet::new());
-        }
+        changes: &[Change],
+        is_resumed: bool,
+    ) -> io::Result<Obstacles> {
         let workspace = &self.state.workspaces[index];
-        let mut known = OutputList::new(&self.data_dir, &self.state.task, workspace).read()?;
-        // The workspace can come from another agent or directory.
-        for candidate in self.state.candidates.iter().filter(|_| workspace.outlives_runs) {
-            if entries.iter().all(|entry| known.contains(&hash_output(entry))) {
-                break;
-            }
-            let effects =
-                self.open_store().and_then(|it| CachedResult::new(it, candidate).effects());
-            if let Some(earlier) = effects.as_ref().ok().and_then(|it| it.workspaces.get(index)) {
-                known.extend(hash_outputs(&earlier.changes));
-            }
-        }
-        Ok(known)
+        let selection =
+            Selection::new(&self.state.patterns, workspace).map_err(io::Error::other)?;
+        find_obstacles(workspace, &selection, changes, is_resumed, &self.cancel)
     }
 
     fn apply(
         &self,
         index: usize,
         changes: &Changes,
-        earlier_outputs: &[Entry],
-        open: &mut dyn FnMut(&Entry) -> io::Result<std::fs::File>,
+        open: &mut dyn FnMut(&Entry) -> io::Result<File>,
         newest_input_ns: Option<i64>,
-    ) -> io::Result<Conflicts> {
+    ) -> io::Result<()> {
         let workspace = &self.state.workspaces[index];
-        let list = OutputList::new(&self.data_dir, &self.state.task, workspace);
-        let outdated = list.find_outdated(workspace, &changes.changes)?;
-        // The outputs are recorded before they are written, so that a killed agent still recognises
-        // them.
-        list.add(&changes.changes)?;
         let id = ChunkId::of(format!("{}-{index}", self.key).as_bytes()).to_string();
-        let applier = Applier::new(workspace, open, earlier_outputs, &id[..16], newest_input_ns);
-        Ok(Conflicts { outdated, ..applier.apply(&changes.changes)? })
+        let applier = Applier::new(workspace, open, &id[..16], newest_input_ns);
+        // Users and tasks without declared inputs do not take the lock.
+        let (skipped, root) = (applier.apply(&changes.changes)?, self.displayed_root(workspace));
+        refuse_conflicts(&Vec::from_iter(skipped.iter().map(|path| root.join(path))))
     }
 
     /// Returns the path that precedes the files of a workspace in messages.
@@ -383,6 +468,10 @@ impl InputFiles {
             }
         }
     }
+}
+
+fn refuse_conflicts(paths: &[PathBuf]) -> io::Result<()> {
+    describe_conflict(paths).map_or(Ok(()), |message| Err(io::Error::other(Conflict(message))))
 }
 
 fn copy_artifact(snapshot: &str, from: &dyn ChunkStore, to: &dyn ChunkStore) -> io::Result<()> {

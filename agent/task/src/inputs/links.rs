@@ -13,17 +13,15 @@ use super::patterns::Selection;
 use super::scan::check_cancelled;
 use super::workspace::{Workspace, as_path};
 
-/// The maximum number of links that are reported for one workspace.
-const MAX_REPORTED_LINKS: usize = 10;
 /// The maximum number of names in the path of a target, including those in the links on its way.
 const MAX_NAMES: usize = 256;
 
-/// Returns pairs of a link and its target, for targets that exist but are not inputs.
-pub fn find_hidden_targets<'a>(
+/// Returns the first link whose target exists but is not an input, and this target.
+pub fn find_hidden_target<'a>(
     workspace: &'a Workspace,
     selection: &Selection<'_>,
     cancel: &CancellationToken,
-) -> io::Result<Vec<(&'a Path, PathBuf)>> {
+) -> io::Result<Option<(&'a Path, PathBuf)>> {
     let entries = workspace.inputs.iter().filter(|entry| entry.kind() == Kind::Link);
     let links = entries.clone().map(|link| (link.path(), as_path(&link.content))).collect();
     let root = workspace.open()?.root;
@@ -34,19 +32,17 @@ pub fn find_hidden_targets<'a>(
             found.is_some_and(|found| path == target || found.metadata.is_symlink())
         })
     };
-    let mut hidden = Vec::new();
     for link in entries {
         check_cancelled(cancel)?;
-        if hidden.len() < MAX_REPORTED_LINKS
-            && let Some(target) = resolve(workspace, &links, link.path())
+        if let Some(target) = resolve(workspace, &links, link.path())
             && !target.as_os_str().is_empty()
             && !selection.includes_file(&target)?
             && exists(&target)
         {
-            hidden.push((link.path(), target));
+            return Ok(Some((link.path(), target)));
         }
     }
-    Ok(hidden)
+    Ok(None)
 }
 
 /// Returns the path to which a link leads in the steps, or `None` if it leaves the workspace.

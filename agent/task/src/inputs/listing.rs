@@ -39,6 +39,9 @@ pub struct Entry {
     /// The modification time in nanoseconds since the Unix epoch.
     #[prost(int64, tag = "8")]
     pub modified_ns: i64,
+    /// The creation time of a directory in nanoseconds since the Unix epoch, or 0 if it is unknown.
+    #[prost(uint64, tag = "9")]
+    pub created_ns: u64,
 }
 
 impl Entry {
@@ -68,20 +71,36 @@ impl Entry {
     }
 }
 
+/// Returns whether two states of a path have the same kind and content, or are both absent.
+pub fn has_same_content(a: Option<&Entry>, b: Option<&Entry>) -> bool {
+    a.map(|entry| (entry.kind, &entry.content)) == b.map(|entry| (entry.kind, &entry.content))
+}
+
 /// The effect of a task on one path. Cached results contain this message.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Change {
-    /// The state that the steps saw, or `None` if the path was not an input.
+    /// The state that the steps saw, or `None` if the path was not in the view.
     #[prost(message, optional, tag = "1")]
     pub before: Option<Entry>,
     /// The state that the steps left, or `None` if they removed the entry.
     #[prost(message, optional, tag = "2")]
     pub after: Option<Entry>,
+    /// Whether a file has grown, and starts with its earlier content.
+    #[prost(bool, tag = "3")]
+    pub is_append: bool,
+    /// Whether the steps have removed a directory, and created another one with its name.
+    #[prost(bool, tag = "4")]
+    pub is_recreated: bool,
 }
 
 impl Change {
     pub fn path(&self) -> &Path {
         self.after.as_ref().or(self.before.as_ref()).map_or(Path::new(""), Entry::path)
+    }
+
+    /// Returns whether only attributes have changed, such as the mode.
+    pub fn keeps_content(&self) -> bool {
+        has_same_content(self.before.as_ref(), self.after.as_ref())
     }
 
     /// Returns the new state if it is a regular file.
@@ -90,8 +109,13 @@ impl Change {
     }
 }
 
-/// Returns the changes between two listings. A directory comes before its content.
-pub fn compare(before: &[Entry], after: &[Entry]) -> Vec<Change> {
+/// Returns the changes between two listings. A directory comes before its content. A new
+/// modification time is only a change for the files for which `has_relevant_time` is true.
+pub fn compare<'a>(
+    before: impl IntoIterator<Item = &'a Entry>,
+    after: &'a [Entry],
+    has_relevant_time: impl Fn(&Path) -> bool,
+) -> Vec<Change> {
     let mut pairs: BTreeMap<&Path, (Option<&Entry>, Option<&Entry>)> = BTreeMap::new();
     for entry in before {
         pairs.entry(entry.path()).or_default().0 = Some(entry);
@@ -99,11 +123,24 @@ pub fn compare(before: &[Entry], after: &[Entry]) -> Vec<Change> {
     for entry in after {
         pairs.entry(entry.path()).or_default().1 = Some(entry);
     }
-    let changed = pairs.into_values().filter(|pair| match pair {
-        (Some(old), Some(new)) => !old.is_equivalent(new) || old.owner() != new.owner(),
-        _ => true,
+    let changes = pairs.into_values().filter_map(|(old, new)| {
+        let is_recreated = old.zip(new).is_some_and(|(old, new)| {
+            old.created_ns != 0 && new.created_ns != 0 && old.created_ns != new.created_ns
+        });
+        let is_unchanged = old.zip(new).is_some_and(|(old, new)| {
+            let is_touched = new.is_file() && old.modified_ns != new.modified_ns;
+            old.is_equivalent(new)
+                && old.owner() == new.owner()
+                && !(is_touched && has_relevant_time(new.path()))
+        });
+        (is_recreated || !is_unchanged).then(|| Change {
+            before: old.cloned(),
+            after: new.cloned(),
+            is_append: false,
+            is_recreated,
+        })
     });
-    changed.map(|(old, new)| Change { before: old.cloned(), after: new.cloned() }).collect()
+    changes.collect()
 }
 
 /// Appends a field to the input of a hash, so that it cannot be confused with its neighbours.
@@ -133,5 +170,5 @@ pub fn describe_differences(before: &[Entry], after: &[Entry]) -> Vec<(Entry, &'
         (None, new) => Some((new?, "was added")),
         (old, None) => Some((old?, "was removed")),
     };
-    compare(before, after).into_iter().filter_map(describe).collect()
+    compare(before, after, |_| false).into_iter().filter_map(describe).collect()
 }

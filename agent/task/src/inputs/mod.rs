@@ -1,15 +1,18 @@
 //! Runs or skips a task that declares its inputs with the annotation `tenon.dev/inputs`.
 //!
-//! [`before_steps`] hashes the inputs. If a cached result has the same digest and images, its changes
-//! are applied and no container starts. Otherwise, the containers mount a view of each workspace
-//! that contains only the inputs. [`after_steps`] applies the changes in the views to the real
-//! workspaces, and saves them for the cache.
+//! [`before_steps`] hashes the inputs. If a cached result has the same digest and images, and fits
+//! the earlier outputs in the workspaces, its changes are applied and no container starts.
+//! Otherwise, the containers mount a view of each workspace that contains only the inputs and these
+//! outputs. [`after_steps`] applies the changes in the views to the real workspaces, and saves them
+//! for the cache.
 //!
 //! A result is stored under the digest of the views, so it cannot depend on any other file of the
-//! workspaces. Whenever this is uncertain, the agent reports a problem and nothing is cached.
+//! workspaces. After a doubt before the steps, the task runs with all files and nothing is cached.
+//! After a doubt about its changes, it fails.
 
 mod access;
 mod apply;
+mod conflicts;
 mod files;
 mod links;
 mod listing;
@@ -18,7 +21,9 @@ mod node;
 mod outputs;
 mod owners;
 mod patterns;
+mod removals;
 mod result;
+mod reuse;
 mod scan;
 #[cfg(test)]
 mod tests;
@@ -37,11 +42,12 @@ use tenon_proto::agent::v1::{
 };
 use tenon_tekton::pod::Pod;
 
-use self::files::{InputFiles, State};
+use self::files::{Download, InputFiles, State};
 use self::messages::sanitize;
 use self::owners::Owners;
 use self::result::Effects;
 pub use self::view::View;
+use self::workspace::Workspace;
 use self::write_back::{apply_changes, find_changes, not_applied};
 use crate::clock::now_ms;
 use crate::containers::Containers;
@@ -143,7 +149,8 @@ pub async fn before_steps<C: Containers>(
             candidates: request.candidates.clone(),
         };
         let worker = Worker::new(containers, plan, state, false);
-        prepare(containers, request, &worker, plan).await
+        let replaced = find_replaced_paths(task, pod, plan);
+        prepare(containers, request, replaced, &worker, plan).await
     };
     match prepared {
         Err(Failure::Files(_)) if attempt.cancel.stop.is_cancelled() => Err(Failure::Stopped),
@@ -160,27 +167,52 @@ pub async fn before_steps<C: Containers>(
     }
 }
 
+/// Returns patterns for the files that the steps must see although they may not be inputs: those
+/// that they remove, and those that have kept a cached directory from being mounted.
+fn find_replaced_paths(task: &TaskInvocation, pod: &Pod, plan: &PodPlan) -> Vec<String> {
+    let mut patterns = Vec::new();
+    for (step, planned) in pod.steps.iter().zip(&plan.steps) {
+        let directory = planned.working_dir.as_deref().unwrap_or("/workspace");
+        patterns.extend(removals::find_removed_paths(step, directory));
+        let cached = task.directory_caches.iter().map(|cache| &cache.path);
+        patterns.extend(cached.map(|path| match &planned.working_dir {
+            Some(directory) => removals::join(directory, path),
+            None => path.clone(),
+        }));
+    }
+    patterns.sort_unstable();
+    patterns.dedup();
+    patterns
+}
+
 /// Fails with [`Failure::Files`] only if neither the workspaces nor the plan were changed, so that
 /// the task can run without views.
 async fn prepare<C: Containers>(
     containers: &C,
     request: &InputsRequest,
+    replaced: Vec<String>,
     worker: &Worker,
     plan: &mut PodPlan,
 ) -> Result<(), Failure> {
-    let sink = containers.attempt().sink;
+    let Attempt { id, sink, .. } = containers.attempt();
+    // The files of an earlier attempt in a claim can come from another agent.
+    let is_claim = |workspace: &Workspace| !workspace.has_user_data && !workspace.is_discarded;
+    if (id.attempt > 1 || id.placement > 1)
+        && worker.with(|files| files.state.workspaces.iter().any(is_claim))
+    {
+        return Err(io::Error::other("an earlier attempt may have changed the workspace").into());
+    }
     sink.progress("reading the inputs", 0, 0);
-    let matched = worker.run(InputFiles::select).await?;
-    for warning in messages::describe_unmatched(&request.patterns, &matched) {
-        sink.note(&sanitize(plan, &warning)).await;
-    }
-    for warning in worker.run(move |files| files.check_selection(&matched)).await? {
-        sink.note(&sanitize(plan, &warning)).await;
-    }
+    let select = move |files: &mut InputFiles| {
+        let matched = files.select()?;
+        files.check_selection(&matched)?;
+        files.select_outputs(&replaced)
+    };
+    worker.run(select).await?;
     let mut miss = None;
     if !request.candidates.is_empty() {
-        let digest = worker.run(|files| files.hash().map(|()| files.state.digest())).await?;
-        miss = use_cached_result(containers, request, digest, worker, plan).await?;
+        let digest = worker.run(|files| files.hash().map(|()| files.state.inputs_digest())).await?;
+        miss = use_cached_result(containers, request, &digest, worker, plan).await?;
     }
     sink.progress("copying the inputs", 0, 0);
     let newest = request.candidates.first().cloned();
@@ -230,16 +262,16 @@ pub fn redirect_shell(dir: &PodDir, shell: &mut ContainerPlan) -> io::Result<()>
 }
 
 /// Fails with [`Failure::Known`] after applying a cached result. Otherwise, returns why a result
-/// with this digest cannot be used, or `None` if there is no such result.
+/// with these inputs cannot be used, or `None` if there is no such result.
 async fn use_cached_result<C: Containers>(
     containers: &C,
     request: &InputsRequest,
-    digest: String,
+    inputs_digest: &str,
     worker: &Worker,
     plan: &mut PodPlan,
 ) -> Result<Option<String>, Failure> {
-    let candidates: Vec<&CachedInputs> =
-        request.candidates.iter().filter(|candidate| candidate.digest == digest).collect();
+    let has_inputs = |candidate: &&CachedInputs| candidate.digest.starts_with(inputs_digest);
+    let candidates: Vec<&CachedInputs> = request.candidates.iter().filter(has_inputs).collect();
     if candidates.is_empty() {
         return Ok(None);
     }
@@ -253,7 +285,11 @@ async fn use_cached_result<C: Containers>(
         attempt.sink.progress("restoring the cached result", 0, 0);
         let wanted = candidate.clone();
         let effects = match worker.run(move |files| files.download(&wanted)).await {
-            Ok(effects) => Arc::new(effects),
+            Ok(Download::Usable(effects)) => Arc::new(*effects),
+            Ok(Download::Mismatch(path)) => {
+                miss.get_or_insert(format!("the earlier output {} differs", path.display()));
+                continue;
+            }
             Err(error) => {
                 miss = Some(format!("{CACHED_RESULT_NOT_RESTORED}: {error}"));
                 continue;
@@ -275,7 +311,7 @@ async fn use_cached_result<C: Containers>(
             let saved = ArtifactsSaved { artifacts: effects.artifacts.clone(), duration_ms: None };
             attempt.sink.report(now_ms(), report::What::ArtifactsSaved(saved), None).await;
         }
-        let used_key = candidate.key.clone();
+        let (digest, used_key) = (candidate.digest.clone(), candidate.key.clone());
         attempt.sink.set_inputs_use(InputsUse { digest, used_key, ..InputsUse::default() });
         return Err(Failure::Known);
     }

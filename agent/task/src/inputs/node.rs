@@ -7,6 +7,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Component, Path, PathBuf};
+use std::time::UNIX_EPOCH;
 
 use rustix::fs::{self, AtFlags, Gid, Mode, OFlags, Timespec, Timestamps, Uid};
 use rustix::io::Errno;
@@ -126,6 +127,9 @@ impl Node {
             entry.size = metadata.len();
         } else if metadata.is_dir() {
             entry.set_kind(Kind::Directory);
+            let created =
+                metadata.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+            entry.created_ns = created.map_or(0, |time| time.as_nanos() as u64);
         } else {
             return Ok(entry);
         }

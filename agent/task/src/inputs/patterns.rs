@@ -15,6 +15,8 @@ use super::workspace::{Workspace, as_path};
 
 /// The maximum number of ways in which the brackets of one pattern are interpreted.
 const MAX_READINGS: usize = 8;
+/// The start of a pattern that does not need to match anything.
+pub const OPTIONAL_PREFIX: &str = "optional:";
 
 /// The patterns of a task, compiled for one workspace.
 pub struct Selection<'a> {
@@ -48,6 +50,7 @@ impl<'a> Selection<'a> {
         let (mut parents, mut parent_rules) = (Vec::new(), Vec::new());
         for (pattern, text) in only_excludes.then_some((None, ".")).into_iter().chain(listed) {
             let (includes, text) = text.strip_prefix('!').map_or((true, text), |it| (false, it));
+            let text = text.strip_prefix(OPTIONAL_PREFIX).map_or(text, str::trim_start);
             let mounts = workspace.mounts.iter();
             let resolved =
                 mounts.filter_map(|mount| resolve(text, &mount.target, as_path(&mount.path)));

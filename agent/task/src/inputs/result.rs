@@ -50,6 +50,17 @@ pub struct Effects {
 pub struct Changes {
     #[prost(message, repeated, tag = "1")]
     pub changes: Vec<Change>,
+    /// The value of [`Workspace::outputs`] before the first step.
+    #[prost(message, repeated, tag = "2")]
+    pub earlier_outputs: Vec<Entry>,
+}
+
+impl Changes {
+    /// Returns the entries that the task has created, and its earlier outputs.
+    pub fn outputs(&self) -> impl Iterator<Item = &Entry> {
+        let created = self.changes.iter().filter(|change| change.before.is_none());
+        created.filter_map(|change| change.after.as_ref()).chain(&self.earlier_outputs)
+    }
 }
 
 /// The inputs from which a result was produced. They are only needed to explain a miss.
@@ -76,7 +87,7 @@ pub fn save(
         return Err(io::Error::other(message));
     }
     let mut snapshots = HashMap::new();
-    for (index, Changes { changes }) in effects.workspaces.iter().enumerate() {
+    for (index, Changes { changes, .. }) in effects.workspaces.iter().enumerate() {
         let files = changes.iter().filter_map(Change::file).map(Entry::path);
         let paths: HashSet<PathBuf> = files.flat_map(Path::ancestors).map(Path::to_owned).collect();
         if !paths.is_empty() {

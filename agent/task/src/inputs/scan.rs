@@ -28,7 +28,17 @@ pub struct Limits {
     pub bytes: u64,
 }
 
-/// The limits for the inputs in one workspace.
+impl Limits {
+    pub fn check(self, entries: usize, bytes: u64) -> io::Result<()> {
+        if entries <= self.entries && bytes <= self.bytes {
+            return Ok(());
+        }
+        let (entries, size) = (self.entries, format_size(self.bytes));
+        Err(io::Error::other(format!("the limit of {entries} files and {size} is exceeded")))
+    }
+}
+
+/// The limits for the inputs and earlier outputs in one workspace.
 pub const INPUT_LIMITS: Limits = Limits { entries: 200_000, bytes: 10_000_000_000 };
 /// The limits for the view of one workspace after the steps.
 pub const VIEW_LIMITS: Limits = Limits { entries: 1_000_000, bytes: 100_000_000_000 };
@@ -93,11 +103,7 @@ impl<'a> Scan<'a> {
 
     fn add(&mut self, entry: Entry) -> io::Result<()> {
         self.bytes = self.bytes.saturating_add(entry.size);
-        if self.entries.len() >= self.limits.entries || self.bytes > self.limits.bytes {
-            let (entries, size) = (self.limits.entries, format_size(self.limits.bytes));
-            let message = format!("the limit of {entries} files and {size} is exceeded");
-            return Err(io::Error::other(message));
-        }
+        self.limits.check(self.entries.len() + 1, self.bytes)?;
         self.path_bytes += entry.raw_path.len() + entry.content.len();
         if self.path_bytes > MAX_PATH_BYTES {
             let message = format!("the limit of {} MiB of paths is exceeded", MAX_PATH_BYTES >> 20);
@@ -142,9 +148,9 @@ impl Visitor for Scan<'_> {
             entry.mode = MOUNT_POINT_MODE;
             return self.add(entry).map(|()| Visit::Skip);
         }
-        let may_be_mount_point = entry.mode & MOUNT_POINT_MODE == MOUNT_POINT_MODE
+        let is_incidental = may_be_mount_point(&entry)
             && self.selection.is_some_and(|selection| !selection.is_required(path));
-        let is_kept_if_empty = is_included && !may_be_mount_point;
+        let is_kept_if_empty = is_included && !is_incidental;
         self.parents.push(Parent { decision, index: self.entries.len(), is_kept_if_empty });
         self.add(entry).map(|()| Visit::Enter)
     }
@@ -164,7 +170,12 @@ impl Visitor for Scan<'_> {
     }
 }
 
-/// Adds the hashes of the files to the result of a scan. Leaves out files that no longer exist.
+/// Returns whether an entry can be a directory that the agent has created to mount a cache.
+pub fn may_be_mount_point(entry: &Entry) -> bool {
+    entry.is_directory() && entry.mode & MOUNT_POINT_MODE == MOUNT_POINT_MODE
+}
+
+/// Adds the missing hashes of files to the result of a scan. Leaves out files that no longer exist.
 pub fn hash_files(
     tree: &mut Tree,
     entries: Vec<Entry>,
@@ -172,7 +183,7 @@ pub fn hash_files(
 ) -> io::Result<Vec<Entry>> {
     let mut hashed = Vec::with_capacity(entries.len());
     for mut entry in entries {
-        if entry.is_file() {
+        if entry.is_file() && entry.content.is_empty() {
             check_cancelled(cancel)?;
             let Some(node) = tree.find(entry.path()).map_err(at(entry.path()))? else { continue };
             entry.content = node.hash().map_err(at(entry.path()))?;

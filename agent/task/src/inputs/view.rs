@@ -1,11 +1,13 @@
-//! The view of a workspace: a private directory with copies of the inputs, in which the steps work.
+//! The view of a workspace: a private directory with copies of the inputs and earlier outputs, in
+//! which the steps work.
 
 use std::collections::HashMap;
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Read as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{Mode, mkdirat};
+use tenon_blobs::ChunkId;
 use tenon_confined::ConfinedDir;
 use tenon_entrypoint::lent::LentDirectory;
 use tokio_util::sync::CancellationToken;
@@ -61,8 +63,8 @@ impl View {
         self.0.join(NOTE_FILE)
     }
 
-    /// Copies the inputs of a workspace, and returns the state of the copies. It differs from that of
-    /// `workspace.inputs` if somebody has changed the workspace in the meantime.
+    /// Copies the visible entries of a workspace, and returns the state of the copies. It differs from
+    /// the listed one if somebody has changed the workspace in the meantime.
     pub fn create(
         &self,
         workspace: &Workspace,
@@ -76,12 +78,12 @@ impl View {
             home.write(LENT_FILE, &[], 0o600)?;
         }
         let (mut real, mut view) = (workspace.open()?, Tree::open(&self.files())?);
-        for entry in &workspace.inputs {
+        for entry in workspace.visible() {
             check_cancelled(cancel)?;
             copy_entry(entry, &mut real, &mut view).map_err(at(entry.path()))?;
         }
         // Directories can be read-only, and their times change while they are filled.
-        for entry in workspace.inputs.iter().rev().filter(|entry| entry.is_directory()) {
+        for entry in workspace.visible().rev().filter(|entry| entry.is_directory()) {
             let (parent, name) = view.parent_of(entry.path())?.ok_or(ErrorKind::NotFound)?;
             let directory = parent.child(name)?.ok_or(ErrorKind::NotFound)?;
             directory.set_access(entry, Sharing::IntendedOwner)?;
@@ -109,7 +111,7 @@ impl View {
         workspace: &Workspace,
         cancel: &CancellationToken,
     ) -> io::Result<Vec<Change>> {
-        Ok(find_changes(workspace, &self.list(cancel)?))
+        self.mark_appends(find_changes(workspace, &self.list(cancel)?))
     }
 
     /// Like [`View::changes`], for a view whose files were given to the agent's user. `earlier` is
@@ -142,12 +144,26 @@ impl View {
             (entry.uid, entry.gid) = owner.unwrap_or((user(), entry.gid));
             entry.mode = modes.get(&entry.raw_path).copied().unwrap_or(entry.mode);
         }
-        Ok(find_changes(workspace, &entries))
+        self.mark_appends(find_changes(workspace, &entries))
+    }
+
+    fn mark_appends(&self, mut changes: Vec<Change>) -> io::Result<Vec<Change>> {
+        let mut view = Tree::open(&self.files())?;
+        for change in &mut changes {
+            if let (Some(before), Some(after)) = (&change.before, change.file())
+                && before.is_file()
+                && before.size < after.size
+            {
+                let start = ChunkId::of_stream(view.read(after.path())?.take(before.size))?;
+                change.is_append = before.content == start.0;
+            }
+        }
+        Ok(changes)
     }
 }
 
 fn find_changes(workspace: &Workspace, entries: &[Entry]) -> Vec<Change> {
-    let mut changes = compare(&workspace.inputs, entries);
+    let mut changes = compare(workspace.visible(), entries, |path| workspace.is_output(path));
     // The container engine creates an empty file or directory for each missing mount point.
     changes.retain(|change| {
         let is_empty = |entry: &Entry| match entry.kind() {

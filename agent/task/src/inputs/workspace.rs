@@ -40,7 +40,7 @@ pub struct Workspace {
     /// Whether [`crate::lending`] manages the owners of the files.
     #[prost(bool, tag = "7")]
     pub is_lent: bool,
-    /// The inputs. As soon as there is a view, this is its content before the first step.
+    /// The inputs. As soon as there is a view, these are its copies before the first step.
     #[prost(message, repeated, tag = "8")]
     pub inputs: Vec<Entry>,
     /// Whether the directory can contain files of earlier runs.
@@ -50,6 +50,10 @@ pub struct Workspace {
     /// neither applied nor cached.
     #[prost(bool, tag = "10")]
     pub is_discarded: bool,
+    /// The other entries of the view, sorted by their paths: earlier outputs of the task, and the
+    /// files that it is known to remove or replace.
+    #[prost(message, repeated, tag = "11")]
+    pub outputs: Vec<Entry>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -80,6 +84,15 @@ impl Workspace {
     pub fn has_inputs(&self) -> bool {
         let is_required = |path| self.required.iter().any(|other| as_path(other).starts_with(path));
         self.inputs.iter().any(|entry| !entry.is_directory() || !is_required(entry.path()))
+    }
+
+    /// Returns the entries of the view. A directory comes before its content.
+    pub fn visible(&self) -> impl DoubleEndedIterator<Item = &Entry> {
+        self.inputs.iter().chain(&self.outputs)
+    }
+
+    pub fn is_output(&self, path: &Path) -> bool {
+        self.outputs.binary_search_by(|entry| entry.path().cmp(path)).is_ok()
     }
 
     /// Opens the real directory.

@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use tenon_confined::ConfinedDir;
 
-use super::apply::Conflicts;
+use super::conflicts::Conflict;
 use super::files::InputFiles;
-use super::messages::{describe_conflicts, sanitize};
+use super::messages::sanitize;
 use super::node::Sharing;
 use super::result::{Changes, Effects};
 use super::{Worker, apply, workspace};
@@ -19,6 +19,8 @@ use crate::pod::PodPlan;
 
 /// The reason in the status of a TaskRun whose changes cannot be written to its workspace.
 const CHANGES_NOT_APPLIED: &str = "ChangesNotApplied";
+/// The reason in the status of a TaskRun that has changed the same paths as somebody else.
+const WORKSPACE_CONFLICT: &str = "WorkspaceConflict";
 /// The maximum number of nested directories of other users that the agent cannot enter.
 const MAX_CLOSED_LEVELS: usize = 16;
 
@@ -29,8 +31,9 @@ pub(super) async fn find_changes<C: Containers>(
 ) -> io::Result<Vec<Changes>> {
     let mut all = Vec::new();
     for index in 0..worker.with(|files| files.state.workspaces.len()) {
+        let earlier_outputs = worker.with(|files| files.state.workspaces[index].outputs.clone());
         if worker.with(|files| files.state.workspaces[index].is_discarded) {
-            all.push(Changes::default());
+            all.push(Changes { changes: Vec::new(), earlier_outputs });
             continue;
         }
         let compare = move |files: &mut InputFiles| {
@@ -51,18 +54,18 @@ pub(super) async fn find_changes<C: Containers>(
             }
             changes => changes?,
         };
-        all.push(Changes { changes });
+        all.push(Changes { changes, earlier_outputs });
     }
     Ok(all)
 }
 
-/// Changes the real workspaces with the function `write`, and tells the user about conflicts.
+/// Changes the real workspaces with the function `write`.
 pub(super) async fn apply_changes<C: Containers>(
     containers: &C,
     worker: &Worker,
     plan: &PodPlan,
     effects: &Arc<Effects>,
-    write: impl FnOnce(&mut InputFiles) -> io::Result<Vec<Conflicts>> + Send + 'static,
+    write: impl FnOnce(&mut InputFiles) -> io::Result<()> + Send + 'static,
 ) -> Result<(), Failure> {
     let applied = async {
         if user() != 0 {
@@ -72,13 +75,7 @@ pub(super) async fn apply_changes<C: Containers>(
         }
         worker.run(write).await
     };
-    let applied = applied.await.map_err(|error| not_applied(plan, &error))?;
-    for conflicts in applied {
-        for message in describe_conflicts(&conflicts) {
-            containers.attempt().sink.note(&sanitize(plan, &message)).await;
-        }
-    }
-    Ok(())
+    applied.await.map_err(|error| not_applied(plan, &error))
 }
 
 /// Makes the agent's user the owner of the directories in which a workspace must be changed, if
@@ -136,6 +133,9 @@ pub(super) fn not_applied(plan: &PodPlan, error: &io::Error) -> Failure {
     match error.kind() {
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded => {
             Failure::Infra { reason: crate::codes::INFRA_DISK_FULL, message }
+        }
+        _ if error.get_ref().is_some_and(|inner| inner.is::<Conflict>()) => {
+            Failure::Refused { reason: WORKSPACE_CONFLICT.to_owned(), message }
         }
         _ => Failure::Refused { reason: CHANGES_NOT_APPLIED.to_owned(), message },
     }

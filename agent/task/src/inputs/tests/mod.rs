@@ -4,6 +4,7 @@ mod random;
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, Permissions};
+use std::io::{self, Write as _};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown, symlink};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
@@ -12,8 +13,8 @@ use tempfile::TempDir;
 use tenon_proto::agent::v1::CachedInputs;
 use tokio_util::sync::CancellationToken;
 
-use super::apply::Conflicts;
-use super::files::{InputFiles, State};
+use super::conflicts::Conflict;
+use super::files::{Download, InputFiles, State};
 use super::owners::Owners;
 use super::result::{Changes, Effects};
 use super::workspace::{Mount, Workspace};
@@ -24,6 +25,8 @@ struct Project {
     home: TempDir,
     patterns: Vec<String>,
     workspace: Workspace,
+    /// The patterns for the paths that the commands of the task remove.
+    removed: Vec<String>,
     task: &'static str,
     candidates: Vec<CachedInputs>,
     owners: Owners,
@@ -43,11 +46,13 @@ impl Project {
             base: real.into_os_string().into_encoded_bytes(),
             mounts: vec![Mount { target: "/workspace/source".to_owned(), path: Vec::new() }],
             has_user_data: true,
+            outlives_runs: true,
             ..Workspace::default()
         };
         let patterns = patterns.split(',').map(|pattern| pattern.trim().to_owned()).collect();
         let owners = Owners::with_offset(0);
-        Project { home, patterns, workspace, task: "build", candidates: Vec::new(), owners }
+        let (removed, candidates) = Default::default();
+        Project { home, patterns, workspace, removed, task: "build", candidates, owners }
     }
 
     fn real(&self) -> PathBuf {
@@ -60,7 +65,7 @@ impl Project {
 
     /// Starts an attempt, and returns it with the hashed inputs.
     fn begin(&self) -> InputFiles {
-        let dir = self.home.path().join("attempt");
+        let dir = self.home.path().join(self.task);
         remove_tree(&dir).unwrap();
         let state = State {
             workspaces: vec![self.workspace.clone()],
@@ -74,13 +79,14 @@ impl Project {
             state,
             dir,
             data_dir: self.home.path().to_owned(),
-            key: "attempt".to_owned(),
+            key: self.task.to_owned(),
             cluster_store: None,
             artifacts: Vec::new(),
             owners: self.owners,
             cancel: CancellationToken::new(),
         };
         files.select().unwrap();
+        files.select_outputs(&self.removed).unwrap();
         files.hash().unwrap();
         files
     }
@@ -88,34 +94,47 @@ impl Project {
     /// Runs steps on a view, and returns the changes without applying them.
     fn run_steps(&self, steps: impl FnOnce(&Path)) -> (InputFiles, Effects) {
         let mut files = self.begin();
-        let digest = files.state.digest();
+        let digest = files.state.inputs_digest();
         files.create_views().unwrap();
-        assert_eq!(files.state.digest(), digest, "the view is equal to the inputs");
+        assert_eq!(files.state.inputs_digest(), digest, "the view has the inputs");
         steps(&files.view(0).files());
         let changes = files.view(0).changes(&files.state.workspaces[0], &files.cancel).unwrap();
-        (files, Effects { workspaces: vec![Changes { changes }], ..Effects::default() })
+        let earlier_outputs = files.state.workspaces[0].outputs.clone();
+        let workspaces = vec![Changes { changes, earlier_outputs }];
+        (files, Effects { workspaces, ..Effects::default() })
     }
 
-    /// Runs steps, applies their changes, and returns the cached result and the conflicts.
-    fn run(&self, steps: impl FnOnce(&Path)) -> (CachedInputs, Conflicts) {
+    /// Runs steps, applies their changes, and returns the cached result.
+    fn try_run(&self, steps: impl FnOnce(&Path)) -> io::Result<CachedInputs> {
         let (files, effects) = self.run_steps(steps);
-        let conflicts = files.apply_views(&effects).unwrap().remove(0);
-        (save(&files, &effects), conflicts)
+        files.apply_views(&effects).map(|()| save(&files, &effects))
     }
 
-    /// Runs a step that writes `content` to the file `log`, and applies its changes.
-    fn write_log(&self, content: &str) -> std::io::Result<()> {
-        let (files, effects) = self.run_steps(|view| write(&view.join("log"), content));
-        files.apply_views(&effects).map(drop)
+    fn run(&self, steps: impl FnOnce(&Path)) -> CachedInputs {
+        self.try_run(steps).unwrap()
     }
 
-    fn use_result(&self, result: &CachedInputs) -> std::io::Result<()> {
-        let files = self.begin();
-        assert_eq!(files.state.digest(), result.digest);
-        files.apply_cached(result, &files.download(result)?).map(drop)
+    /// Applies a cached result. Returns false if it does not fit the outputs in the workspace.
+    fn use_result(&self, result: &CachedInputs) -> io::Result<bool> {
+        let mut files = self.begin();
+        assert!(result.digest.starts_with(&files.state.inputs_digest()));
+        let Download::Usable(effects) = files.download(result)? else { return Ok(false) };
+        files.apply_cached(result, &effects).map(|()| true)
     }
 
-    fn check_selection(&self) -> std::io::Result<Vec<String>> {
+    /// Runs steps, unless a result of an earlier call fits. Returns whether they were skipped.
+    fn run_or_skip(&mut self, steps: impl FnOnce(&Path)) -> bool {
+        let digest = self.begin().state.inputs_digest();
+        let mut same = self.candidates.iter().filter(|result| result.digest.starts_with(&digest));
+        let is_skipped = same.any(|result| self.use_result(result).unwrap());
+        if !is_skipped {
+            let result = self.run(steps);
+            self.candidates.insert(0, result);
+        }
+        is_skipped
+    }
+
+    fn check_selection(&self) -> io::Result<()> {
         let mut files = self.begin();
         let matched = files.select()?;
         files.check_selection(&matched)
@@ -140,6 +159,33 @@ fn save(files: &InputFiles, effects: &Effects) -> CachedInputs {
 fn write(path: &Path, content: &str) {
     fs::create_dir_all(path.parent().unwrap()).unwrap();
     fs::write(path, content).unwrap();
+}
+
+fn append(path: &Path, content: &str) {
+    let mut file = File::options().append(true).create(true).open(path).unwrap();
+    file.write_all(content.as_bytes()).unwrap();
+}
+
+/// Replaces a directory with an empty one that has a later creation time.
+fn recreate(path: &Path) {
+    let created = || fs::metadata(path).ok().map(|metadata| metadata.created().unwrap());
+    let earlier = created();
+    while created() == earlier {
+        remove_tree(path).unwrap();
+        fs::create_dir(path).unwrap();
+    }
+}
+
+/// Does `rm -rf dist; cp -r src dist`.
+fn rebuild(view: &Path) {
+    recreate(&view.join("dist"));
+    for source in fs::read_dir(view.join("src")).unwrap().map(Result::unwrap) {
+        fs::copy(source.path(), view.join("dist").join(source.file_name())).unwrap();
+    }
+}
+
+fn is_conflict(error: &io::Error) -> bool {
+    error.get_ref().is_some_and(|inner| inner.is::<Conflict>())
 }
 
 fn set_mode(path: &Path, mode: u32) {
@@ -209,7 +255,7 @@ fn brackets_also_match_literally() {
 }
 
 #[test]
-fn patterns_must_select_something() {
+fn each_pattern_must_select_something_unless_it_is_optional() {
     for (patterns, is_accepted) in [
         ("*.js", false),
         ("/src", false),
@@ -217,7 +263,10 @@ fn patterns_must_select_something() {
         ("src/lib, !src", false),
         ("!src", false),
         ("!docs", true),
-        ("src, optional", true),
+        ("src, test", false),
+        ("src, optional:test", true),
+        ("optional: src", true),
+        ("optional:test", false),
     ] {
         let mut project = Project::new(patterns, &["src/lib/a.js"]);
         project.workspace.required = vec![b"src/lib".to_vec()];
@@ -226,8 +275,8 @@ fn patterns_must_select_something() {
 }
 
 #[test]
-fn a_link_to_files_that_are_not_inputs_gets_a_warning() {
-    for (patterns, target, warnings) in [
+fn a_link_must_not_lead_to_files_that_are_not_inputs() {
+    for (patterns, target, errors) in [
         ("src", "../shared", 1),
         ("src", "/workspace/source/shared/b", 1),
         ("src, shared", "../alias/b", 1),
@@ -240,7 +289,7 @@ fn a_link_to_files_that_are_not_inputs_gets_a_warning() {
         let project = Project::new(patterns, &["src/a", "shared/b"]);
         symlink("shared", project.real().join("alias")).unwrap();
         symlink(target, project.real().join("src/link")).unwrap();
-        assert_eq!(project.check_selection().unwrap().len(), warnings, "{patterns}: {target}");
+        assert_eq!(usize::from(project.check_selection().is_err()), errors, "{patterns}: {target}");
     }
 }
 
@@ -266,7 +315,7 @@ fn restored_files_belong_to_the_same_users_of_the_steps_on_an_agent_with_other_i
     let mut project = Project::new("src", &["src/a.rs"]);
     project.owners = Owners::with_offset(100_000);
     let owners = [("of-root", 100_000), ("of-user", 101_000), ("of-stranger", 7)];
-    let (result, _) = project.run(|view| {
+    let result = project.run(|view| {
         for (name, id) in owners {
             write(&view.join(name), name);
             chown(view.join(name), Some(id), Some(id)).expect("this test must run as root");
@@ -277,7 +326,7 @@ fn restored_files_belong_to_the_same_users_of_the_steps_on_an_agent_with_other_i
 
     project.owners = Owners::with_offset(200_000);
     project.workspace.has_user_data = false;
-    project.use_result(&result).unwrap();
+    assert!(project.use_result(&result).unwrap());
     let restored = owners.map(|(name, _)| fs::metadata(project.real().join(name)).unwrap());
     assert_eq!(
         restored.map(|it| (it.uid(), it.gid(), it.mode() & 0o7777)),
@@ -289,7 +338,7 @@ fn restored_files_belong_to_the_same_users_of_the_steps_on_an_agent_with_other_i
 #[ignore = "system test: needs root"]
 fn a_miss_names_the_file_and_times_and_owners_do_not_count() {
     let project = Project::new("src", &["src/a.rs", "src/b.rs", "README"]);
-    let (result, _) = project.run(|_| {});
+    let result = project.run(|_| {});
     let path = |name: &str| project.real().join(name);
     File::open(path("src/a.rs")).unwrap().set_modified(SystemTime::UNIX_EPOCH).unwrap();
     chown(path("src/a.rs"), Some(1234), Some(1234)).expect("this test must run as root");
@@ -322,37 +371,36 @@ fn the_digest_is_that_of_the_view_if_a_file_changes_before_it_is_copied() {
 }
 
 #[test]
-fn files_that_the_task_could_not_see_are_never_lost() {
-    let project = Project::new("**/*.rs", &["src/a.rs", "src/notes"]);
-    project.run(|view| fs::remove_dir_all(view.join("src")).unwrap());
-    assert_eq!(project.input_paths(), "");
-    assert_eq!(project.read("src/notes"), "src/notes");
-
-    let (files, effects) = project.run_steps(|view| write(&view.join("src"), "a file"));
-    let error = files.apply_views(&effects).unwrap_err().to_string();
-    assert!(error.starts_with("src: the task has created a file"), "{error}");
-    assert_eq!(project.read("src/notes"), "src/notes");
+fn a_task_cannot_remove_a_directory_with_files_that_it_has_not_seen() {
+    let remove: fn(&Path) = |path| fs::remove_dir_all(path).unwrap();
+    for steps in [remove, recreate] {
+        let project = Project::new("**/*.rs", &["src/a.rs", "src/notes"]);
+        let before = dump(&project.real());
+        let error = project.try_run(|view| steps(&view.join("src"))).unwrap_err().to_string();
+        assert!(error.starts_with("it would replace src/notes, which it could not"), "{error}");
+        assert_eq!(dump(&project.real()), before);
+    }
 }
 
 #[test]
-fn replacing_an_unseen_file_fails_and_changes_nothing_with_and_without_a_hit() {
-    for (patterns, has_user_data) in [("src", true), ("src", false), ("., !*.md", true)] {
-        let mut project = Project::new(patterns, &["src/a"]);
-        project.workspace.has_user_data = has_user_data;
+fn a_task_that_has_failed_to_replace_an_unseen_file_sees_it_in_the_next_run() {
+    for patterns in ["src", "., !*.md"] {
+        let project = Project::new(patterns, &["src/a"]);
         let steps = |view: &Path| {
             write(&view.join("src/a"), "formatted");
-            write(&view.join("CHANGES.md"), "new");
+            append(&view.join("CHANGES.md"), " new");
         };
         let (files, effects) = project.run_steps(steps);
         let result = save(&files, &effects);
         write(&project.real().join("CHANGES.md"), "old");
         let before = dump(&project.real());
 
-        let (files, effects) = project.run_steps(steps);
-        let fresh = files.apply_views(&effects).unwrap_err().to_string();
-        assert!(fresh.starts_with("it would replace CHANGES.md, which it could not"), "{fresh}");
-        assert_eq!(project.use_result(&result).unwrap_err().to_string(), fresh);
+        assert!(!project.use_result(&result).unwrap());
+        let error = project.try_run(steps).unwrap_err().to_string();
+        assert!(error.starts_with("it would replace CHANGES.md, which it could not"), "{error}");
         assert_eq!(dump(&project.real()), before);
+        project.run(steps);
+        assert_eq!(project.read("CHANGES.md"), "old new");
     }
 }
 
@@ -360,72 +408,131 @@ fn replacing_an_unseen_file_fails_and_changes_nothing_with_and_without_a_hit() {
 fn a_huge_unseen_file_is_not_read() {
     let project = Project::new("src", &["src/a"]);
     File::create(project.real().join("log")).unwrap().set_len(1 << 40).unwrap();
-    let error = project.write_log("new").unwrap_err().to_string();
+    let error = project.try_run(|view| write(&view.join("log"), "new")).unwrap_err().to_string();
     assert!(error.starts_with("it would replace log"), "{error}");
 }
 
 #[test]
-fn a_task_only_replaces_the_outputs_that_it_has_written_itself() {
-    let mut project = Project::new("src", &["src/a"]);
-    project.write_log("first").unwrap();
-    project.write_log("second").unwrap();
-    assert_eq!(project.read("log"), "second");
+fn a_rebuild_removes_the_output_of_a_deleted_source() {
+    let mut project = Project::new("src", &["src/main"]);
+    assert!(!project.run_or_skip(rebuild));
+    write(&project.real().join("src/helper"), "helper");
+    assert!(!project.run_or_skip(rebuild));
+    assert!(project.run_or_skip(rebuild));
+    assert_eq!(project.read("dist/helper"), "helper");
 
-    project.task = "test";
-    project.write_log("of another task").unwrap_err();
-    project.task = "build";
-    write(&project.real().join("log"), "edited");
-    project.write_log("third").unwrap_err();
-    assert_eq!(project.read("log"), "edited");
-
-    // A file that already has the content of an output counts as one.
-    project.write_log("edited").unwrap();
-    project.write_log("fourth").unwrap();
+    // The first result has the same inputs, but would leave the helper.
+    fs::remove_file(project.real().join("src/helper")).unwrap();
+    assert!(!project.run_or_skip(rebuild));
+    assert!(!project.real().join("dist/helper").exists());
+    assert!(project.run_or_skip(rebuild));
+    fs::remove_dir_all(project.real().join("dist")).unwrap();
+    assert!(project.run_or_skip(rebuild));
+    assert_eq!(project.read("dist/main"), "src/main");
 }
 
 #[test]
-fn outputs_that_a_task_no_longer_creates_are_reported() {
-    let project = Project::new("src", &["src/a", "dist/notes"]);
-    let build = |names: &[&str]| {
-        let steps = |view: &Path| names.iter().for_each(|it| write(&view.join(it), it));
-        project.run(steps).1.outdated
-    };
-    assert!(build(&["dist/a", "dist/b", "dist/old/c"]).is_empty());
-    assert_eq!(build(&["dist/a"]), [Path::new("dist/b"), Path::new("dist/old/c")]);
-    assert_eq!(project.read("dist/b"), "dist/b");
-    assert!(build(&["dist/a", "dist/b", "dist/old/c"]).is_empty());
+fn a_task_removes_the_files_of_others_that_its_script_names() {
+    let mut project = Project::new("src", &["src/main", "dist/committed"]);
+    project.workspace.outlives_runs = false;
+    project.removed = vec!["/workspace/source/dist".to_owned()];
+    for is_skipped in [false, true] {
+        assert_eq!(project.run_or_skip(rebuild), is_skipped);
+        assert!(dump(&project.real().join("dist")).keys().eq([Path::new("main")]));
+        fs::remove_file(project.real().join("dist/main")).unwrap();
+        write(&project.real().join("dist/committed"), "dist/committed");
+    }
 }
 
 #[test]
-fn another_agent_recognises_the_outputs_in_a_shared_claim_by_the_cached_results() {
+fn a_task_keeps_and_extends_its_earlier_outputs() {
+    let mut project = Project::new("version", &["releases/notes"]);
+    for version in ["1", "2", "1"] {
+        write(&project.real().join("version"), version);
+        assert!(!project.run_or_skip(|view| {
+            write(&view.join("releases").join(version), version);
+            append(&view.join("history"), version);
+        }));
+    }
+    assert_eq!(project.read("history"), "121");
+    assert_eq!(dump(&project.real().join("releases")).len(), 3);
+}
+
+#[test]
+fn a_result_replaces_the_unchanged_outputs_of_other_results_only_in_a_directory_of_the_user() {
+    for has_user_data in [true, false] {
+        let mut project = Project::new("src", &[]);
+        project.workspace.has_user_data = has_user_data;
+        for (source, is_skipped) in [("one", false), ("two", false), ("one", has_user_data)] {
+            write(&project.real().join("src/main"), source);
+            assert_eq!(project.run_or_skip(rebuild), is_skipped);
+            assert_eq!(project.read("dist/main"), source);
+        }
+        write(&project.real().join("dist/main"), "edited");
+        assert!(!project.run_or_skip(rebuild));
+    }
+}
+
+#[test]
+fn a_result_that_has_read_earlier_outputs_is_not_used_without_them() {
+    let project = Project::new("src", &["src/a"]);
+    let count = |view: &Path| append(&view.join("count"), "x");
+    project.run(count);
+    let second = project.run(count);
+    assert!(project.use_result(&second).unwrap());
+    assert_eq!(project.read("count"), "xx");
+    fs::remove_file(project.real().join("count")).unwrap();
+    assert!(!project.use_result(&second).unwrap());
+}
+
+#[test]
+fn another_agent_finds_the_outputs_in_a_shared_claim_by_the_cached_results() {
     let mut project = Project::new("src", &["src/a"]);
-    let (result, _) = project.run(|view| write(&view.join("log"), "first"));
+    project.workspace.has_user_data = false;
+    let result = project.run(|view| append(&view.join("log"), "first"));
     remove_tree(&project.home.path().join("task-outputs")).unwrap();
     project.candidates = vec![CachedInputs::default(), result];
-    project.write_log("second").unwrap_err();
-    project.workspace.outlives_runs = true;
-    project.write_log("second").unwrap();
-    assert_eq!(project.read("log"), "second");
+    project.run(|view| append(&view.join("log"), " second"));
+    assert_eq!(project.read("log"), "first second");
 }
 
 #[test]
-fn an_edit_during_the_task_wins_in_a_directory_of_the_user_but_not_in_a_claim() {
-    for (has_user_data, winner) in [(true, "user"), (false, "task")] {
-        let mut project = Project::new(".", &["changed", "removed", "untouched"]);
-        project.workspace.has_user_data = has_user_data;
-        let (_, conflicts) = project.run(|view| {
-            write(&view.join("changed"), "task");
-            fs::remove_file(view.join("removed")).unwrap();
-            write(&view.join("new"), "task");
-            for name in ["changed", "new", "removed", "untouched"] {
-                write(&project.real().join(name), "user");
-            }
+fn a_task_fails_and_changes_nothing_if_a_parallel_one_has_changed_the_same_path() {
+    type Edit = fn(&Path);
+    let add_line: Edit = |dir| append(&dir.join("dir/file"), "line");
+    let format: Edit = |dir| write(&dir.join("dir/file"), "formatted");
+    let chmod: Edit = |dir| set_mode(&dir.join("dir/file"), 0o700);
+    let create: Edit = |dir| write(&dir.join("dir/new"), "one");
+    let create_other: Edit = |dir| write(&dir.join("dir/new"), "two");
+    let remove: Edit = |dir| fs::remove_dir_all(dir.join("dir")).unwrap();
+    let cases = [
+        (add_line, format, true),
+        (add_line, add_line, true),
+        (create, create_other, true),
+        (remove, format, true),
+        (format, remove, true),
+        (remove, create, true),
+        (format, format, false),
+        (create, create, false),
+        (remove, remove, false),
+        (format, chmod, false),
+        (remove, chmod, false),
+    ];
+    for (number, (first, second, has_conflict)) in cases.into_iter().enumerate() {
+        let mut project = Project::new(".", &["dir/file"]);
+        let (files, effects) = project.run_steps(|view| {
+            second(view);
+            write(&view.join("a-report"), "");
         });
-        assert_eq!([project.read("changed"), project.read("new")], [winner; 2]);
-        assert_eq!(project.read("untouched"), "user");
-        assert_eq!(project.real().join("removed").exists(), has_user_data);
-        let reported = if has_user_data { conflicts.kept } else { conflicts.overwritten };
-        assert_eq!(reported, ["changed", "new", "removed"].map(Path::new));
+        project.task = "parallel";
+        project.run(first);
+        let before = dump(&project.real());
+        let error = files.apply_views(&effects).err();
+        assert_eq!(error.as_ref().map(is_conflict), has_conflict.then_some(true), "case {number}");
+        assert_eq!(dump(&project.real()) == before, has_conflict, "case {number}");
+        if before.get(Path::new("dir/file")).is_some_and(|state| state.ends_with("formatted")) {
+            assert_eq!(project.read("dir/file"), "formatted");
+        }
     }
 }
 
@@ -481,40 +588,39 @@ fn a_restarted_agent_applies_the_changes_again() {
     let project = Project::new("src", &["src/a", "src/b"]);
     let (mut files, effects) = project.run_steps(|view| {
         fs::rename(view.join("src/a"), view.join("out")).unwrap();
-        write(&view.join("src/b"), "formatted");
+        append(&view.join("src/b"), " and more");
     });
     files.store_state().unwrap();
     files.apply_views(&effects).unwrap();
     let applied = dump(&project.real());
 
     files.state = State::load(&files.dir).unwrap().unwrap();
-    let conflicts = files.apply_views(&effects).unwrap().remove(0);
-    assert!(conflicts.kept.is_empty() && conflicts.overwritten.is_empty(), "{conflicts:?}");
+    files.apply_views(&effects).unwrap();
     assert_eq!(dump(&project.real()), applied);
 }
 
 #[test]
 fn restored_files_are_newer_than_the_inputs_and_are_then_left_alone() {
     let project = Project::new("src", &["src/a"]);
-    let (result, _) = project.run(|view| write(&view.join("out/app"), "app"));
+    let result = project.run(|view| write(&view.join("out/app"), "app"));
     let (input, output) = (project.real().join("src/a"), project.real().join("out/app"));
     let tomorrow = SystemTime::now() + Duration::from_secs(86_400);
     File::open(&input).unwrap().set_modified(tomorrow).unwrap();
-    project.use_result(&result).unwrap();
+    assert!(project.use_result(&result).unwrap());
     assert!(modified(&output) > modified(&input));
 
     let identity = || (fs::metadata(&output).unwrap().ino(), modified(&output));
     let before = identity();
-    project.use_result(&result).unwrap();
+    assert!(project.use_result(&result).unwrap());
     assert_eq!(identity(), before);
 }
 
 #[test]
 fn a_damaged_result_leaves_the_workspace_unchanged() {
     let project = Project::new("src", &["src/a"]);
-    let (result, _) = project.run(|view| write(&view.join("out"), "right"));
-    let (other, _) = project.run(|view| write(&view.join("out"), "wrong"));
-    write(&project.real().join("out"), "old");
+    let result = project.run(|view| write(&view.join("out"), "right"));
+    let other = project.run(|view| write(&view.join("out"), "wrong"));
+    fs::remove_file(project.real().join("out")).unwrap();
     let before = dump(&project.real());
 
     for snapshot in [other.snapshots["changes-0"].clone(), "0".repeat(64)] {

@@ -1,15 +1,17 @@
-//! Edits a project at random, and compares each cached result with a fresh run.
+//! Edits a project at random, and compares each run of a task that declares its inputs, cached or
+//! not, with a plain run in a copy of the project.
 //!
 //! `SEED` selects the edits, and `EDITS` their number.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
 use tenon_blobs::ChunkId;
+use tenon_proto::agent::v1::CachedInputs;
 
-use super::{Project, dump, save, set_mode, write};
+use super::{Project, dump, set_mode, write};
 use crate::directories::remove_tree;
 
 const PATTERNS: &str = "src, !src/tmp, **/*.in";
@@ -79,17 +81,25 @@ fn edit(root: &Path, random: &mut Random) {
     }
 }
 
-/// Changes a directory in a way that depends on everything in it, and on nothing else.
-fn run_task(view: &Path) {
-    let hash = ChunkId::of(format!("{:?}", dump(view)).as_bytes());
+/// Changes a directory in a way that depends on all of its inputs.
+fn run_task(dir: &Path) {
+    let hash = ChunkId::of(format!("{:?}", inputs(&dump(dir))).as_bytes());
     let mut random = Random(hash);
     // Most tasks leave their inputs alone.
-    for _ in 0..random.pick(&[0, 0, 1, 3]) {
-        edit(view, &mut random);
+    if random.below(3) == 0 {
+        let path = clear(dir, random.pick(&["src/a", "src/d", "x.in"]));
+        if random.below(2) == 0 {
+            write(&path, "formatted");
+        }
     }
-    write(&clear(view, "out/sum"), &hash.to_string());
-    set_mode(&view.join("out/sum"), random.pick(&[0o644, 0o555]));
-    symlink(random.pick(&["sum", "../src/a"]), clear(view, "out/link")).unwrap();
+    // Some tasks delete their earlier outputs, and the others keep them.
+    if random.below(2) == 0 {
+        clear(dir, "parts");
+    }
+    write(&clear(dir, random.pick(&["parts/a", "parts/b"])), "part");
+    write(&clear(dir, "out/sum"), &hash.to_string());
+    set_mode(&dir.join("out/sum"), random.pick(&[0o644, 0o755]));
+    symlink(random.pick(&["sum", "../src/a"]), clear(dir, "out/link")).unwrap();
 }
 
 /// Makes a directory equal to the result of [`dump`].
@@ -110,7 +120,7 @@ fn check_out(root: &Path, files: &Files) {
 }
 
 /// Returns the entries that [`PATTERNS`] select, without using the code under test.
-fn expected_view(files: &Files) -> Files {
+fn inputs(files: &Files) -> Files {
     let is_input = |path: &Path| {
         path.starts_with("src") && !path.starts_with("src/tmp")
             || path.iter().any(|name| name.as_encoded_bytes().ends_with(b".in"))
@@ -120,95 +130,49 @@ fn expected_view(files: &Files) -> Files {
     view
 }
 
-/// Checks that a workspace has the changes of the task, and that nothing else has changed.
-fn check_merge(before: &Files, view: &Files, after: &Files) {
-    let seen = expected_view(before);
-    let is_directory = |state: &String| state.starts_with("directory");
-    for path in before.keys().chain(view.keys()).chain(after.keys()) {
-        let has_content = after.keys().any(|it| it.parent() == Some(path.as_path()));
-        let expected = match (seen.get(path), view.get(path), before.get(path)) {
-            (None, Some(new), Some(old)) if is_directory(new) && is_directory(old) => Some(old),
-            (_, Some(new), _) => Some(new),
-            (Some(_), None, old) => old.filter(|_| has_content),
-            (None, None, old) => old,
-        };
-        assert_eq!(after.get(path), expected, "{path:?} in {before:#?} with the view {view:#?}");
-    }
-}
-
-/// Describes a file or link by its path, kind and content. Returns `None` for a directory.
-fn identify(path: &Path, state: &str) -> Option<String> {
-    let parts: Vec<&str> = state.splitn(3, ' ').collect();
-    (parts[0] != "directory").then(|| format!("{} {} {}", path.display(), parts[0], parts[2]))
-}
-
-/// Returns whether a task would replace a file that is neither an input nor one of its `outputs`.
-/// Otherwise, adds its new outputs.
-fn is_refused(before: &Files, view: &Files, outputs: &mut HashSet<String>) -> bool {
-    let seen = expected_view(before);
-    let created = || view.iter().filter(|(path, _)| !seen.contains_key(*path));
-    let replaces_other_file = created().any(|(path, state)| {
-        let old = before.get(path).and_then(|old| identify(path, old));
-        old.is_some_and(|old| !outputs.contains(&old) && Some(old) != identify(path, state))
-    });
-    if !replaces_other_file {
-        outputs.extend(created().filter_map(|(path, state)| identify(path, state)));
-    }
-    replaces_other_file
-}
-
 #[test]
-fn no_cached_result_differs_from_a_fresh_run() {
+fn a_task_with_inputs_leaves_the_files_of_a_plain_run_or_fails() {
     let number = |name: &str| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
-    let (seed, edits) = (number("SEED").unwrap_or(1), number("EDITS").unwrap_or(300));
+    let (seed, edits) = (number("SEED").unwrap_or(1), number("EDITS").unwrap_or(150));
     println!("SEED={seed} EDITS={edits}");
     let mut random = Random(ChunkId::of(&seed.to_le_bytes()));
     // Saving a result waits for the disk.
-    let home = || tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
-    let (cached, fresh) = (Project::inside(home(), PATTERNS), Project::inside(home(), PATTERNS));
-    let chunks = cached.home.path().join("chunks");
+    let home = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
+    let mut project = Project::inside(home, PATTERNS);
+    let (real, plain) = (project.real(), project.home.path().join("plain"));
+    let chunks = project.home.path().join("chunks");
     let _open_store = tenon_blobs::LocalStore::open_shared(&chunks, 0, Default::default()).unwrap();
-    let (mut results, mut commits, mut hits) = (HashMap::new(), vec![Files::new()], 0);
-    let (mut outputs, mut refusals) = (HashSet::new(), 0);
+    let (mut results, mut commits) = (Vec::<CachedInputs>::new(), vec![Files::new()]);
+    let (mut hits, mut refusals) = (0, 0);
     for _ in 0..edits {
         if random.below(3) == 0 {
-            check_out(&cached.real(), &commits[random.below(commits.len())]);
+            check_out(&real, &commits[random.below(commits.len())]);
         }
-        edit(&cached.real(), &mut random);
-        let before = dump(&cached.real());
-        check_out(&fresh.real(), &before);
-        let (files, effects) = fresh.run_steps(|view| {
-            assert_eq!(dump(view), expected_view(&before));
-            run_task(view);
-        });
-        let error = files.apply_views(&effects).err().map(|error| error.to_string());
-        let (view, after) = (dump(&files.view(0).files()), dump(&fresh.real()));
-        let has_refused = error.as_ref().is_some_and(|it| it.starts_with("it would replace"));
-        assert_eq!(has_refused, is_refused(&before, &view, &mut outputs), "{before:#?} {view:#?}");
-        if has_refused {
-            refusals += 1;
-            assert_eq!(after, before);
-        } else if error.is_none() {
-            check_merge(&before, &view, &after);
-        }
+        edit(&real, &mut random);
+        let before = dump(&real);
+        check_out(&plain, &before);
+        run_task(&plain);
 
-        let applied = if let Some(result) = results.get(&cached.begin().state.digest()) {
+        let digest = project.begin().state.inputs_digest();
+        project.candidates = results.iter().rev().take(4).cloned().collect();
+        let mut same = results.iter().filter(|result| result.digest.starts_with(&digest));
+        let mut expected = dump(&plain);
+        if same.any(|result| project.use_result(result).unwrap()) {
             hits += 1;
-            cached.use_result(result)
         } else {
-            let (files, effects) = cached.run_steps(run_task);
-            results.insert(files.state.digest(), save(&files, &effects));
-            files.apply_views(&effects).map(drop)
-        };
-        let applied = applied.err().map(|error| error.to_string());
-        assert_eq!((applied, dump(&cached.real())), (error, after), "{before:#?}");
-        if has_refused {
-            // The user deletes the outputs, so that most runs succeed.
-            remove_tree(&cached.real().join("out")).unwrap();
+            match project.try_run(run_task) {
+                Ok(result) => results.push(result),
+                Err(error) => {
+                    assert!(error.to_string().starts_with("it would replace"), "{error}");
+                    refusals += 1;
+                    expected.clone_from(&before);
+                }
+            }
         }
+        assert_eq!(dump(&real), expected, "{before:#?}");
         commits.push(before);
     }
     println!("{hits} of {edits} runs used a cached result, and {refusals} were refused");
-    assert!(refusals > 0 && refusals * 2 <= edits, "most runs must succeed, but not all");
-    assert!(hits * 5 >= edits && hits * 5 <= edits * 4, "both hits and misses must be common");
+    assert!(refusals * 5 <= edits, "most runs must succeed");
+    assert!(hits * 10 >= edits && hits * 5 <= edits * 4, "both hits and misses must be common");
 }

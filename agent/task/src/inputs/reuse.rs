@@ -1,0 +1,59 @@
+//! Compares the earlier outputs in a workspace with those that a cached result has started from.
+//! This module does no I/O.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use super::listing::{Change, Entry, has_same_content};
+use super::result::Changes;
+
+/// A path whose state is neither the one before nor the one after the changes of a result.
+pub struct Mismatch<'a> {
+    pub path: &'a Path,
+    /// The current file or link, if the result creates this path in a workspace without outputs.
+    pub replaced: Option<&'a Entry>,
+}
+
+fn by_path(entries: &[Entry]) -> BTreeMap<&Path, &Entry> {
+    entries.iter().map(|entry| (entry.path(), entry)).collect()
+}
+
+/// Returns the paths that prevent the use of a result. `outputs` are those in the workspace.
+pub fn find_mismatches<'a>(result: &'a Changes, outputs: &'a [Entry]) -> Vec<Mismatch<'a>> {
+    let (earlier, current) = (by_path(&result.earlier_outputs), by_path(outputs));
+    let changes = result.changes.iter().map(|change| (change.path(), change.after.as_ref()));
+    let changes: BTreeMap<_, _> = changes.collect();
+    let paths: BTreeSet<&Path> = earlier.keys().chain(current.keys()).copied().collect();
+    let mismatches = paths.into_iter().filter_map(|path| {
+        let (before, now) = (earlier.get(path).copied(), current.get(path).copied());
+        let after = changes.get(path).copied().unwrap_or(before);
+        if has_same_content(now, before) || has_same_content(now, after) {
+            return None;
+        }
+        let replaced =
+            now.filter(|now| earlier.is_empty() && after.is_some() && !now.is_directory());
+        Some(Mismatch { path, replaced })
+    });
+    mismatches.collect()
+}
+
+/// Makes the changes of a result start from the outputs that are in the workspace.
+pub fn rebase(result: &mut Changes, outputs: &[Entry]) {
+    let (earlier, current) = (by_path(&result.earlier_outputs), by_path(outputs));
+    let is_directory = |entry: Option<&Entry>| entry.is_some_and(Entry::is_directory);
+    let rebase_change = |change: &mut Change| {
+        let now = current.get(change.path()).copied();
+        let is_rebased = if change.before.is_some() {
+            earlier.contains_key(change.path())
+        } else {
+            // An existing directory keeps its attributes, as with `mkdir -p`.
+            !(is_directory(now) && is_directory(change.after.as_ref()))
+        };
+        if is_rebased {
+            change.is_append &= has_same_content(now, change.before.as_ref());
+            change.before = now.cloned();
+        }
+        change.before.is_some() || change.after.is_some()
+    };
+    result.changes.retain_mut(rebase_change);
+}
