@@ -263,17 +263,18 @@ fn a_cache_does_not_hide_files_of_the_checkout() {
 }
 
 #[test]
-fn a_cache_warns_about_the_files_that_it_hides() {
+fn a_cache_hides_no_files_of_the_user_or_the_image() {
     for tenon in [Tenon::containers(), Tenon::docker()] {
         tenon.file("project/out/check.sh", "");
         let paths = "out, /etc/skel, /tmp, .toolcache";
-        let hiding = in_workspace(task("t", paths, "echo > .toolcache"));
+        let hiding = in_workspace(task("t", paths, "ls out/*; echo > .toolcache"));
         let output = tenon.run(&pipeline(&[hiding]), &["-w", "source=project"]).expect(FAILED);
         let text = output.stderr + &output.stdout;
-        for expected in ["hides your files in out", "/etc/skel hides", "expects a file"] {
+        for expected in ["out/check.sh", "out is not cached", "/etc/skel is not", "expects a file"]
+        {
             assert!(text.contains(expected), "{expected}: {text}");
         }
-        assert!(!text.contains("/tmp hides"), "{text}");
+        assert!(!text.contains("/tmp is not cached"), "{text}");
     }
 }
 

@@ -6,7 +6,8 @@
 //! background task saves it. A directory is therefore never in a pool while a step can change it,
 //! and the directories of lost attempts are removed with their other files.
 //!
-//! A problem with a cache never fails a task. The steps then get an empty directory, or no mount.
+//! After a problem with a cache, the steps get an empty directory, or no mount. A task only fails if
+//! a cache has hidden the files of one of its native steps.
 
 mod disk_space;
 mod entry;
@@ -53,6 +54,8 @@ pub(crate) use save::Saves;
 use sources::Workspace;
 use step_changes::SourceState;
 
+/// The reason in the status of a TaskRun whose native steps have written to a cached directory.
+const CACHE_HIDES_FILES: &str = "CacheHidesFiles";
 const UNSUPPORTED: &str =
     "cached directories need the backend `containers`, or a Docker daemon on the agent's machine";
 
@@ -191,12 +194,30 @@ impl AttemptCaches {
         Ok(())
     }
 
-    async fn after_steps(&self, attempt: &Attempt<'_>, plan: &PodPlan, has_run: bool) {
+    async fn after_steps(
+        &self,
+        attempt: &Attempt<'_>,
+        plan: &PodPlan,
+        has_run: bool,
+    ) -> Result<(), Failure> {
         let state = &mut *self.state.lock().await;
         file_times::release(&attempt.dir);
         state.secrets.extend(plan.secrets.iter().chain(&plan.external_secrets).cloned());
+        // Native steps do not mount caches.
+        let has_native_step = plan.steps.iter().any(|step| step.is_native());
+        let hidden = has_native_step.then(|| state.mount_points.find_filled()).flatten();
+        let failure = hidden.map(|path| {
+            let message = format!(
+                "a native step has put files in {}, and the cache has hidden them from the other \
+                 steps; cache another directory, or move the native step to an earlier task",
+                path.display()
+            );
+            let message = Masker::new(state.secrets.iter().map(Vec::as_slice)).mask(&message);
+            Failure::Refused { reason: CACHE_HIDES_FILES.to_owned(), message }
+        });
         // At a breakpoint, a user can change the files, or declare a failed step successful.
         state.has_succeeded = has_run
+            && failure.is_none()
             && attempt.failed.get().is_none()
             && !attempt.cancel.stop.is_cancelled()
             && !state.has_breakpoints
@@ -262,6 +283,7 @@ impl AttemptCaches {
             // The files stay with the attempt for inspection.
             state.caches.iter().filter_map(|cache| cache.dir.as_ref()).for_each(CacheDir::unlist);
         }
+        failure.map_or(Ok(()), Err)
     }
 
     /// Moves the directories of an attempt whose containers have ended into their pools. Returns the
@@ -312,7 +334,7 @@ impl DirectoryCaches for AttemptCaches {
         attempt: &'a Attempt<'a>,
         plan: &'a PodPlan,
         has_run: bool,
-    ) -> BoxFuture<'a, ()> {
+    ) -> BoxFuture<'a, Result<(), Failure>> {
         Box::pin(self.after_steps(attempt, plan, has_run))
     }
 }

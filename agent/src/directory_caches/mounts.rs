@@ -73,13 +73,12 @@ pub fn add(
     dir.create_empty(&targets, plan.fs_group.is_some())
         .map_err(|error| format!("cannot create its directory: {error}"))?;
     let mut mounts = Vec::new();
-    let mut warnings = BTreeSet::new();
     for (&step, own_target) in &own_targets {
         let planned = &plan.steps[step];
         if users[step].hidden.contains(own_target) {
-            warnings.insert(format!(
-                "the cache {path} hides the files that the image {} has there; if steps need them, \
-                 cache a directory that is empty in the image",
+            return Err(format!(
+                "the cache would hide the files that the image {} has there; cache a directory that \
+                 is empty in the image",
                 planned.image
             ));
         }
@@ -87,7 +86,7 @@ pub fn add(
             let containing = planned.binds.iter().filter(|bind| is_below(target, &bind.target));
             // In a shared volume, a step also sees the directories of other steps.
             if let Some(bind) = containing.max_by_key(|bind| bind.target.len()) {
-                warnings.extend(create_mount_point(attempt, bind, target, mount_points)?);
+                create_mount_point(attempt, bind, target, mount_points)?;
             } else if target != own_target {
                 continue;
             }
@@ -100,7 +99,6 @@ pub fn add(
     for step in &mut plan.steps {
         step.binds.sort_by(|a, b| a.target.cmp(&b.target));
     }
-    plan.warnings.extend(warnings);
     Ok(targets)
 }
 
@@ -148,13 +146,13 @@ fn check_target(target: &str, home: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Returns a warning if the cache hides files of the user.
+/// Fails if the cache would hide files.
 fn create_mount_point(
     attempt: &Attempt<'_>,
     bind: &Bind,
     target: &str,
     mount_points: &mut MountPoints,
-) -> Result<Option<String>, String> {
+) -> Result<(), String> {
     let path = Path::new(target[bind.target.len()..].trim_start_matches('/'));
     if path.as_os_str().is_empty() {
         return Err(format!("{target} is already a workspace, a volume or another cache"));
@@ -164,26 +162,27 @@ fn create_mount_point(
     }
     // The backend creates the mount point, because these directories do not have their files yet.
     if bind.size_limit.is_some() || is_cache(bind, &caches_dir(&attempt.dir)) {
-        return Ok(None);
+        return Ok(());
     }
     let is_claim = bind.source.starts_with(runs_dir(&attempt.options.data_dir));
     let existing = bind.open_directory().and_then(|root| root.subdirectory(path));
-    let hides_files = existing.is_ok_and(|directory| has_files(&directory));
-    if hides_files && (is_claim || bind.source.starts_with(attempt.dir.root())) {
-        return Err(format!(
-            "the cache would hide the files that the checkout or an earlier task has put in {target}"
-        ));
+    if existing.is_ok_and(|directory| has_files(&directory)) {
+        return Err(if is_claim || bind.source.starts_with(attempt.dir.root()) {
+            format!(
+                "the cache would hide the files that the checkout or an earlier task has put in \
+                 {target}"
+            )
+        } else {
+            format!(
+                "the cache would hide your files in {}; delete them, cache another directory, or use \
+                 the annotation tenon.dev/clean-copy",
+                path.display()
+            )
+        });
     }
     // In a claim, a mount point stays, because a restarted agent would not know who is using it.
     let created = mount_points.create(bind, path, !is_claim);
-    created.map_err(|error| format!("cannot create {target}: {error}"))?;
-    Ok(hides_files.then(|| {
-        format!(
-            "a cache hides your files in {} from the steps; if they need these files, cache another \
-             directory, or use the annotation tenon.dev/clean-copy",
-            path.display()
-        )
-    }))
+    created.map_err(|error| format!("cannot create {target}: {error}"))
 }
 
 /// Returns whether a directory contains any file, or too many directories. Empty subdirectories do
@@ -243,6 +242,16 @@ impl MountPoints {
             }
         }
         Ok(())
+    }
+
+    /// Returns a mount point that has received files, which the cache has hidden from the steps. A
+    /// directory that replaces a mount point hides nothing, because the removal detaches the mounts.
+    pub fn find_filled(&self) -> Option<&Path> {
+        let is_filled = |point: &&MountPoint| {
+            point.lock.metadata().is_ok_and(|metadata| metadata.nlink() > 0)
+                && ConfinedDir::from_handle(&point.lock).is_ok_and(|found| has_files(&found))
+        };
+        self.0.values().find(is_filled).map(|point| point.path.as_path())
     }
 
     /// Removes the temporary mount points that are empty, and that no other attempt uses.
@@ -317,7 +326,16 @@ mod tests {
         second.create(&bind, Path::new("target"), true).unwrap();
         second.create(&bind, Path::new("modules/cache"), true).unwrap();
         first.remove();
-        assert!(project.path().join("target").is_dir());
+        assert_eq!(second.find_filled(), None);
+        std::fs::write(project.path().join("target/cloned"), "").unwrap();
+        assert_eq!(second.find_filled(), Some(Path::new("target")));
+        std::fs::remove_file(project.path().join("target/cloned")).unwrap();
+        let replaced = project.path().join("modules/cache");
+        std::fs::remove_dir(&replaced).unwrap();
+        std::fs::create_dir(&replaced).unwrap();
+        std::fs::write(replaced.join("cloned"), "").unwrap();
+        assert_eq!(second.find_filled(), None);
+        std::fs::remove_file(replaced.join("cloned")).unwrap();
         second.remove();
         assert_eq!(std::fs::read_dir(project.path()).unwrap().count(), 0);
 

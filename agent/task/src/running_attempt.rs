@@ -137,11 +137,12 @@ pub trait DirectoryCaches: Send + Sync {
         image_ids: &'a [String],
     ) -> BoxFuture<'a, Result<(), Failure>>;
     /// Records the state of the workspaces after the last step, and removes the mount points.
-    /// `has_run` tells whether the attempt has had no other failure than that of a step.
+    /// `has_run` tells whether the attempt has had no other failure than that of a step. Fails if a
+    /// cache has hidden files from the steps.
     fn finish<'a>(
         &'a self,
         attempt: &'a Attempt<'a>,
         plan: &'a PodPlan,
         has_run: bool,
-    ) -> BoxFuture<'a, ()>;
+    ) -> BoxFuture<'a, Result<(), Failure>>;
 }

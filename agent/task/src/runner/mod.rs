@@ -305,7 +305,8 @@ async fn end<C: Containers>(
     ran = ran.and(applied);
     let Attempt { options, id, dir, sink, .. } = containers.attempt();
     if let Some(caches) = sink.directory_caches() {
-        caches.finish(containers.attempt(), plan, ran.is_ok()).await;
+        let finished = caches.finish(containers.attempt(), plan, ran.is_ok()).await;
+        ran = ran.and(finished);
     }
     if options.keep {
         for tree in [dir.private(), dir.root()] {
