@@ -24,7 +24,7 @@ impl CommitChecks {
         let mut progress = DeliveryProgress::default();
         let Some(suite) = self.suite_of(event) else { return progress };
         let own = || suite.checks.iter().filter(|(_, check)| check.delivery == delivery.id);
-        for (name, check) in own() {
+        for (name, check) in own().filter(|(_, check)| check.carried_from.is_empty()) {
             progress.is_unfinished |= !check.verdict.is_final();
             let pairs = check.runs.iter().zip(check.runs.iter().skip(1));
             progress.reruns.extend(pairs.map(|(of, id)| [name.clone(), id.clone(), of.clone()]));
@@ -121,6 +121,7 @@ fn to_selection(
         forge: delivery.forge,
         main_branch: is_main.then(|| event.target_branch.clone()),
         is_admitted: true,
+        has_matches: true,
         targets_main: is_main,
         coverage: if event.selects_all() { Coverage::Complete } else { Coverage::Partial },
         ..Selection::default()

@@ -12,6 +12,7 @@
 
 #![forbid(unsafe_code)]
 
+mod carried_checks;
 mod comparison;
 mod deliveries;
 mod overview;
@@ -36,5 +37,5 @@ pub use state::{
 };
 pub use statuses::Status;
 pub use store::{Record, Store, prune};
-pub use summaries::{SUMMARY, find_other_summaries, name_summary_of};
+pub use summaries::{SUMMARY, find_branch_of_summary, find_other_summaries, name_summary_of};
 pub use synchronize::{Inbox, Progress, Rerun, SendOutcome, StatusHost, SyncReport, synchronize};

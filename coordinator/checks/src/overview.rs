@@ -231,7 +231,7 @@ impl CommitChecks {
 fn classify(verdict: &Verdict, suites: &[&Suite]) -> (CheckState, String) {
     let awaits_person = |suite: &&Suite| match suite.coverage {
         Coverage::Unapproved(_) => true,
-        Coverage::Complete => !suite.is_complete(),
+        Coverage::Complete => !suite.is_complete() || !suite.reserved_summaries.is_empty(),
         _ => false,
     };
     let state = match CheckState::of(verdict) {

@@ -10,7 +10,7 @@ use crate::state::{Coverage, Head};
 use crate::store::{Store, read_commit, read_head, read_snapshot};
 
 /// The maximum number of pushes that are followed back to the stored head.
-const MAX_OVERTAKEN_PUSHES: usize = 20;
+pub(crate) const MAX_OVERTAKEN_PUSHES: usize = 20;
 
 /// Returns the value of [`Event::processed`] for an event of a delivery. A repetition of the event
 /// gets the same value.
@@ -74,7 +74,7 @@ async fn follows_without_gap<S: Store>(
         }
         let (checks, _) = read_commit(store, &commit).await?;
         match checks.suite_of(event).filter(|_| checks.changed_ms > since_ms) {
-            Some(suite) if matches!(suite.coverage, Coverage::Complete | Coverage::Suppressed) => {
+            Some(suite) if suite.coverage == Coverage::Complete => {
                 commit.clone_from(&suite.event.before);
             }
             _ => break,

@@ -5,11 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tenon_forge::{
-    BranchSnapshot, COMPARISON_ID_PREFIX, CommitState, Event, EventKind, Forge, PullRequest,
-    Repository,
-};
+use tenon_forge::{BranchSnapshot, CommitState, Event, EventKind, Forge, PullRequest, Repository};
 
+use crate::carried_checks::{UnpassedChecks, find_unpassed_checks, register_carried_checks};
 use crate::processed_commits::find_processed_commit;
 use crate::state::{Check, CommitChecks, Coverage, EventFields, Head, Suite, Verdict};
 use crate::store::{SNAPSHOT, Store, list_heads, read_commit, read_head, update_commit};
@@ -164,6 +162,7 @@ pub struct Selection {
     pub(crate) is_current: bool,
     /// The checks of earlier events that stay valid.
     pub(crate) earlier: BTreeMap<String, Check>,
+    pub(crate) unpassed: UnpassedChecks,
     pub age: CommitAge,
     pub forge: Option<Forge>,
     /// The name of the main branch, if the commit is or was its head.
@@ -177,6 +176,10 @@ pub struct Selection {
     pub targets_main: bool,
     /// See [`Suite::other_summaries`]. `None` if the forge was not asked.
     pub other_summaries: Option<BTreeSet<String>>,
+    /// See [`Suite::reserved_summaries`]. Only stored together with `other_summaries`.
+    pub reserved_summaries: BTreeSet<String>,
+    /// Whether the trigger of a PipelineRun matches the source, at least for other changed files.
+    pub has_matches: bool,
     pub reads: EventFields,
     /// Whether the checks for this state of the source were already selected, or rejected.
     pub is_repetition: bool,
@@ -199,6 +202,7 @@ impl Selection {
     ) -> Result<Selection, S::Error> {
         event.processed = find_processed_commit(store, delivery, event, &age).await?;
         let (head, _) = read_head(store, event).await?;
+        let unpassed = find_unpassed_checks(store, event, head.as_ref()).await?;
         let is_known_head = head.iter().flat_map(Head::commits).any(|id| *id == event.commit);
         let is_current = is_known_head || !matches!(age, CommitAge::ReplacedBy(_));
         let (checks, _) = read_commit(store, &event.commit).await?;
@@ -226,6 +230,7 @@ impl Selection {
             delivery: delivery.to_owned(),
             is_current,
             earlier,
+            unpassed,
             age,
             main_branch: head
                 .filter(|head| head.is_main)
@@ -311,6 +316,7 @@ impl Selection {
                 self.apply(checks, store.repository());
                 (checks.changed_ms, checks.is_dormant) = (store.now_ms(), false);
             };
+            register_carried_checks(store, self).await?;
             update_commit(store, &event.commit, change).await?;
         }
         self.store_head(store, self.age == CommitAge::Latest).await
@@ -373,17 +379,10 @@ impl Selection {
         head
     }
 
-    /// Returns the commit with which the next push must be compared, unless that is this one. The marker
-    /// `[skip ci]` applies to one push, and not to those that were missed before it.
+    /// Returns the commit with which the next push must be compared, unless that is this one.
     fn find_untested_base(&self) -> Option<String> {
-        let base = self.event.processed.as_ref().unwrap_or(&self.event.before);
-        let may_have_gap =
-            *base != self.event.before || self.delivery.starts_with(COMPARISON_ID_PREFIX);
-        match self.coverage {
-            Coverage::Failed(_) => Some(base.clone()),
-            Coverage::Suppressed => may_have_gap.then(|| base.clone()),
-            _ => None,
-        }
+        matches!(self.coverage, Coverage::Failed(_) | Coverage::Suppressed)
+            .then(|| self.event.processed.as_ref().unwrap_or(&self.event.before).clone())
     }
 
     fn is_main(&self) -> bool {
@@ -396,7 +395,7 @@ impl Selection {
         self.event.is_proposal()
             || self.is_main()
             || !self.checks.is_empty()
-            || matches!(self.coverage, Coverage::Failed(_))
+            || matches!(self.coverage, Coverage::Failed(_) | Coverage::Suppressed)
             || checks.suite_of(&self.event).is_some()
     }
 
@@ -416,6 +415,7 @@ impl Selection {
         let empty = Suite {
             event: self.event.to_state(),
             registration: repository.registration(),
+            lacks_matches: true,
             ..Suite::default()
         };
         if checks.suite_of(&self.event).is_none() {
@@ -441,8 +441,10 @@ impl Selection {
         suite.is_current = self.is_current;
         suite.is_admitted |= self.is_admitted;
         suite.targets_main |= self.targets_main;
+        suite.lacks_matches &= !self.has_matches;
         if let Some(names) = &self.other_summaries {
             suite.other_summaries.clone_from(names);
+            suite.reserved_summaries.clone_from(&self.reserved_summaries);
         }
         if self.reads != EventFields::default() {
             suite.reads = self.reads;
@@ -499,6 +501,8 @@ impl Selection {
         });
         for (name, check) in &self.checks {
             let replaces = suite.checks.get(name).is_none_or(|known| match check.runs.first() {
+                _ if !known.carried_from.is_empty() => true,
+                Some(_) if !check.carried_from.is_empty() => known.runs.is_empty(),
                 // Run IDs are sorted by time. A repeated event finds a run that exists already.
                 Some(run) => known.runs.first() < Some(run),
                 None if check.verdict.is_skipped => false,

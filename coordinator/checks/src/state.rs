@@ -76,6 +76,9 @@ pub struct CommitChecks {
     /// Identifies the statuses of earlier releases that [`crate::import_reports`] has copied.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub imported: BTreeSet<String>,
+    /// The later commits that show checks of this one, oldest first. See [`Check::carried_from`].
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub carried_to: Vec<String>,
 }
 
 impl CommitChecks {
@@ -122,6 +125,12 @@ pub struct Suite {
     /// The summaries that the target requires besides its own, without the prefix of their names.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub other_summaries: BTreeSet<String>,
+    /// Those of `other_summaries` on which their own branch relies. This suite cannot make them green.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub reserved_summaries: BTreeSet<String>,
+    /// Whether no trigger has matched the source, so that only comments can have started its checks.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub lacks_matches: bool,
     pub reads: EventFields,
     /// The checks by the name of their PipelineRun, or of a file with errors.
     pub checks: BTreeMap<String, Check>,
@@ -221,9 +230,9 @@ pub struct Check {
     pub keep: Option<u32>,
     /// The help to show if the run of a fork lacks a Secret.
     pub secret_help: String,
-    /// Whether the check was skipped by a path filter with a pattern that matches no file.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub has_doubtful_filter: bool,
+    /// The earlier commit of the branch to which the runs belong. Empty if they are this commit's own.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub carried_from: String,
 }
 
 /// The content of a commit status.

@@ -146,7 +146,8 @@ pub async fn prune<S: Store>(store: &S) -> Result<(), S::Error> {
     for (head, version) in heads.split_off(heads.len().min(MAX_HEADS)) {
         store.write::<Head>(&head.event.source_key(), None, version).await?;
     }
-    let needed: BTreeSet<&String> = heads.iter().flat_map(|(head, _)| head.commits()).collect();
+    let needed = heads.iter().flat_map(|(head, _)| head.commits().chain(&head.untested_since));
+    let needed: BTreeSet<&String> = needed.collect();
     let if_finished = |checks: CommitChecks, version| {
         let is_admitted = checks.suites.iter().any(|suite| suite.is_admitted);
         let importance = Reverse((is_admitted, checks.changed_ms));

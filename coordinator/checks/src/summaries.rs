@@ -18,10 +18,6 @@ pub const SUMMARY: &str = "all checks";
 /// The description of a pending summary. It has no count, because each change costs a request.
 pub(crate) const IN_PROGRESS: &str = "Waiting for the checks of this commit";
 
-/// The end of the description of a common summary that is green only for other targets.
-const SHARED_NAME_WARNING: &str =
-    "; warning: also counts for the main branch, so require this branch's own summary instead";
-
 /// The maximum number of characters of a branch in the name of a summary. Forges limit the name.
 const MAX_BRANCH_CHARS: usize = 100;
 
@@ -46,6 +42,12 @@ pub async fn find_other_summaries<S: Store>(
     }
     names.retain(|name| *name != own && is_required(name));
     Ok(names)
+}
+
+/// Returns the branch whose own summary has this last part of a name.
+pub fn find_branch_of_summary<'a>(name: &'a str, main_branch: &'a str) -> &'a str {
+    let named = || name.strip_prefix(SUMMARY)?.strip_prefix(" (")?.strip_suffix(')');
+    named().unwrap_or(main_branch)
 }
 
 /// Returns the last part of the name of the summary for an event's target.
@@ -106,18 +108,37 @@ impl CommitChecks {
                 self.summarize_merged()
             } else {
                 let suites = self.select_for_summary(deciding, &name);
-                let mut verdict = summarize_suites(&suites);
-                if name == self.name_of(Some(SUMMARY))
-                    && verdict.is_green()
-                    && suites.iter().all(|suite| suite.event.other_target().is_some())
-                {
-                    verdict.text.push_str(SHARED_NAME_WARNING);
-                }
-                verdict
+                let verdict = summarize_suites(&suites);
+                let refusal = verdict.is_green().then(|| self.refuse_borrowed(&name, &suites));
+                refusal.flatten().unwrap_or(verdict)
             };
             (name, (places, verdict))
         };
         places.into_iter().map(add_verdict).collect()
+    }
+
+    /// Returns the verdict of a summary that would be green only because of the checks for another
+    /// target, although its own branch relies on it.
+    fn refuse_borrowed(&self, name: &str, suites: &[&Suite]) -> Option<Verdict> {
+        let short_name = name.strip_prefix(&self.name_of(Some("")))?;
+        let (borrowers, owners): (Vec<&Suite>, Vec<&Suite>) =
+            suites.iter().copied().partition(|suite| suite.reserved_summaries.contains(short_name));
+        let event = &borrowers.first()?.event;
+        let branch = find_branch_of_summary(short_name, &event.main_branch);
+        let is_merged = self.main_branch.as_deref() == Some(branch);
+        let has_passed = owners.iter().any(|suite| suite.event.is_proposal())
+            && summarize_suites(&owners).is_green();
+        if is_merged || has_passed {
+            return None;
+        }
+        let target = event.other_target().unwrap_or(&event.main_branch);
+        // One rule for the main branch is easier to change than those of all other branches.
+        let changed = if short_name == SUMMARY { branch } else { target };
+        let text = format!(
+            "Passed only for {target}, but {branch} requires this status too; let {changed} require \"{}\", then comment /test",
+            name_summary_for(changed)
+        );
+        Some(Verdict::new(CommitState::Held, &text))
     }
 
     /// Returns the pushes among `deciding`, and the pull requests whose target gets a summary.
@@ -186,28 +207,35 @@ pub(crate) fn summarize_suites(suites: &[&Suite]) -> Verdict {
     if let Some(worst) = obstacles.chain(unsuccessful).min_by_key(Verdict::rank) {
         return worst;
     }
-    // The path filters of a push see only its own commits, and can miss other changes of the branch.
-    let is_sufficient = |suite: &Suite| {
-        suite.event.is_proposal() || suite.targets_main || !suite.reads.changed_files
-    };
-    if !checks().any(|(suite, ..)| is_sufficient(suite)) {
+    if !checks().any(|(suite, ..)| suite.is_sufficient_for(suites)) {
         return Verdict::new(
             CommitState::Held,
             "Not checked, because no PipelineRun matches this pull request",
         );
     }
     let skipped = checks().filter(|(.., check)| check.verdict.is_skipped).count();
-    let mut text = match (checks().count() - skipped, skipped) {
+    let text = match (checks().count() - skipped, skipped) {
         (passed, 0) => format!("{passed} passed"),
         (passed, _) => format!("{passed} passed, {skipped} skipped by path filters"),
     };
-    if let Some((_, name, _)) = checks().find(|(.., check)| check.has_doubtful_filter) {
-        text = format!("{text}; warning: a pattern in the filter of {name} matches no file");
-    }
     Verdict::new(CommitState::Succeeded, &text)
 }
 
 impl Suite {
+    /// Returns whether the checks of this suite can make the summary of `suites` green. Other checks
+    /// can only keep it from turning green.
+    fn is_sufficient_for(&self, suites: &[&Suite]) -> bool {
+        if self.event.is_proposal() {
+            return !self.lacks_matches;
+        }
+        let mut proposals = suites.iter().filter(|suite| suite.event.is_proposal()).peekable();
+        let is_source = |suite: &&Suite| suite.event.source_branch == self.event.target_branch;
+        let is_relevant = proposals.peek().is_none()
+            || !self.lacks_matches && (self.targets_main || proposals.any(is_source));
+        // The path filters of a push see only its own commits, and can miss other changes of the branch.
+        is_relevant && (self.targets_main || !self.reads.changed_files)
+    }
+
     /// Returns the reason why the suite has not passed even if all its checks have.
     fn find_obstacle(&self) -> Option<Verdict> {
         let (state, text) = match &self.coverage {

@@ -5,6 +5,7 @@
 
 use tenon_forge::{Event, Forge};
 
+use crate::carried_checks::update_carried_checks;
 use crate::state::{Check, CommitChecks, ShownStatus, Suite, Verdict};
 use crate::statuses::Status;
 use crate::store::{Store, read_commit, update_commit};
@@ -100,6 +101,8 @@ pub async fn synchronize<H: StatusHost>(host: &H, commit: &str) -> Result<SyncRe
         let mut checks = before.clone();
         inbox.reruns.iter().for_each(|rerun| checks.add_rerun(rerun));
         let ended = read_results(host, &mut checks).await?;
+        // This comes before the commit's own record, so that a new leader repeats it.
+        update_carried_checks(host, &checks).await?;
         let mut waiting = inbox.events.clone();
         waiting.retain(|event| event.commit == commit || checks.suite_of(event).is_some());
         checks.is_dormant &= waiting.is_empty();

@@ -101,7 +101,12 @@ async fn events_start_the_expected_runs() {
         ("on-path-change-ignore", "[docs/gen/**]"),
     ];
     let (api, docs) = (run("api", &[("on-cel-expression", api)]), run("docs", &docs));
-    let files = [(".tekton/a.yaml", &*api), (".tekton/b.yaml", &*docs)];
+    let files = [
+        (".tekton/a.yaml", &*api),
+        (".tekton/b.yaml", &*docs),
+        ("api/a.go", "a"),
+        ("docs/a.md", "a"),
+    ];
     let mut paths = TestRepository::new(node, &forge, "paths", &files).await;
     for (file, starts) in [
         ("api/a/b.go", "api"),

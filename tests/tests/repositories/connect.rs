@@ -471,6 +471,8 @@ fn a_webhook_reveals_the_forge_and_path_filters_report_skipped_runs() {
         (".tekton/web.yaml", &*run("web", expression)),
         (".tekton/e2e.yaml", &*run("e2e", "on-label: e2e")),
         (".tekton/pipeline.yaml", PIPELINE),
+        ("api/main.go", "code"),
+        ("web/main.js", "code"),
     ];
     let app = world.repository("app", &["--poll", "0"], &files);
     let forge_check = || {
@@ -509,7 +511,7 @@ fn a_webhook_reveals_the_forge_and_path_filters_report_skipped_runs() {
 }
 
 #[test]
-fn a_path_filter_that_matches_no_file_gets_a_warning() {
+fn a_path_filter_that_matches_no_file_skips_no_run() {
     let world = World::start();
     let run = |name: &str, paths: &str| {
         let filter = format!("    pipelinesascode.tekton.dev/on-path-change: '{paths}'\nspec:");
@@ -532,13 +534,12 @@ fn a_path_filter_that_matches_no_file_gets_a_warning() {
 
     let commit = app.commit("topic-1", &[("api/test.sh", "broken")], "Break it");
     let opened = app.changed("opened", &app.request(1, "main", &[]));
-    assert_eq!(names(&opened), ["api"], "{opened:#}");
-    assert_contains(&opened.to_string(), &[r#"warning: the pattern \"apy/**\" matches no file"#]);
+    assert_eq!(names(&opened), ["api", "typo"], "{opened:#}");
+    assert_contains(opened["message"].as_str().unwrap(), &["typo starts despite", warning]);
     let description = |name: &str| {
         let mut statuses = app.statuses(&commit).into_iter();
         statuses.find(|(context, ..)| context.ends_with(name)).map(|(.., text)| text)
     };
-    wait_until("both skips", || description("typo").and(description("web")).is_some());
-    assert!(description("typo").unwrap().starts_with(&format!("Skipped, but {warning}")));
+    wait_until("the skip", || description("web").is_some());
     assert!(description("web").unwrap().starts_with("Skipped: no changed file matches"));
 }

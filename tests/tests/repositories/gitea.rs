@@ -250,6 +250,7 @@ fn a_wrong_url_or_token_adds_nothing(company: &Company) {
 fn one_command_makes_the_main_branch_green(company: &Company) {
     let docs = "@on-event: pull_request, @on-target-branch: main, @on-path-change: 'docs/**'";
     company.write(".tekton/docs.yaml", &empty_run("docs", docs));
+    company.write("docs/index.md", "text");
     let release = "@on-event: push, @on-target-branch: 'refs/tags/*'";
     company.write(".tekton/release.yaml", &empty_run("release", release));
     let commit = company.push("ann", "acme/app", "main");
@@ -297,10 +298,9 @@ fn a_push_and_a_tag_become_green(company: &Company) {
     company.wait_for(&commit, RELEASE, "success");
     let tested = company.fleet.ask(&["repos", "test", "app"]).expect(0).stdout;
     assert!(tested.contains("has delivered events"), "{tested}");
-    // Only the loopback address of this Gitea, and the filter for the missing docs, cause warnings.
+    // Only the loopback address of this Gitea causes a warning.
     assert!(tested.contains("clone     unknown"), "{tested}");
-    assert!(tested.contains("\"docs/**\" matches no file"), "{tested}");
-    assert_eq!(tested.matches(" unknown  ").count(), 2, "{tested}");
+    assert_eq!(tested.matches(" unknown  ").count(), 1, "{tested}");
 }
 
 fn a_member_repeats_a_red_run_and_merges(company: &Company) {

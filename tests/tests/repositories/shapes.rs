@@ -179,8 +179,12 @@ fn changed_files(world: &World) {
     let api = r#""@on-cel-expression": 'event == "pull_request" && ("api/***".pathChanged() || ".tekton/api.yaml".pathChanged())'"#;
     let docs = r#""@on-event": pull_request, "@on-target-branch": main, "@on-path-change": "[docs/**, *.md]", "@on-path-change-ignore": "[docs/gen/**]""#;
     let api = file("name: api", api, "SMALL");
-    let files =
-        [(".tekton/api.yaml", &*api), (".tekton/docs.yaml", &*file("name: docs", docs, "SMALL"))];
+    let files = [
+        (".tekton/api.yaml", &*api),
+        (".tekton/docs.yaml", &*file("name: docs", docs, "SMALL")),
+        ("api/main.go", "x"),
+        ("docs/index.md", "x"),
+    ];
     let it = world.repository("paths", &[], &files);
     let more = format!("{api}# again\n");
     let cases = [

@@ -76,6 +76,7 @@ spec:
 fn repository(tenon: &Tenon) -> (PathBuf, Server) {
     tenon.file("work/greeting", "hello\n");
     tenon.file("work/ci/clone.yaml", CLONE);
+    tenon.file("work/docs/index.md", "text\n");
     tenon.file("work/.tekton/push.yaml", PUSH);
     tenon.file("work/.tekton/request.yaml", REQUEST);
     let work = tenon.dir().join("work");
@@ -174,6 +175,12 @@ fn runs_for_different_events_are_not_run_together() {
     assert_eq!(said.expect(0).log(), ["request 7 to main"]);
     let said = tenon_in(&tenon, &work, &[&request[..], &["-p", "body.number=7;id"]].concat());
     assert!(said.expect(4).stderr.contains("would be executed as code here"));
+
+    // A filter whose directory is missing skips no run.
+    tenon.file("work/.tekton/request.yaml", &REQUEST.replace("docs/**", "manual/**"));
+    let said = tenon_in(&tenon, &work, &request).expect(4);
+    assert!(said.stderr.contains("starts despite its path filter"), "{}", said.stderr);
+    tenon.file("work/.tekton/request.yaml", REQUEST);
 
     // An unreadable file does not block the other files.
     tenon.file(

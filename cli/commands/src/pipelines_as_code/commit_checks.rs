@@ -68,14 +68,14 @@ fn find_unmatched_patterns(runs: &[&Document], root: &Path) -> Vec<Diagnostic> {
     let mut warnings = Vec::new();
     for run in runs {
         let unmatched = check.find_unmatched(annotations(run));
-        warnings.extend(unmatched.iter().map(|found| found.warning.locate(run, Severity::Warning)));
+        warnings.extend(unmatched.iter().map(|found| found.locate(run, Severity::Warning)));
     }
     warnings
 }
 
 /// Returns the paths in the latest commit and those that the next one can add, separated by NUL
 /// characters. Returns `None` outside of a repository, or if Git cannot list them.
-fn list_paths(root: &Path) -> Option<String> {
+pub(super) fn list_paths(root: &Path) -> Option<String> {
     let git = ProjectGit::open(root);
     let root = ResolvedPath::pinned(root).real;
     let root = root.to_str()?;

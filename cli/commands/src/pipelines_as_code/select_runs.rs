@@ -5,8 +5,9 @@ use std::io::{self, BufRead};
 use std::path::Path;
 
 use tenon_intake::as_code::{
-    ChangedDefinitions, RunPositions, TriggerDecision, TriggerEvent, TriggerKind, WebhookPayload,
-    annotations, common, is_only_for_tags, is_run, run_name as name, waits_for,
+    ChangedDefinitions, PatternCheck, RunPositions, TriggerDecision, TriggerEvent, TriggerKind,
+    WebhookPayload, annotations, answer_for_any_files, common, has_path_filters, is_only_for_tags,
+    is_run, run_name as name, waits_for,
 };
 use tenon_intake::did_you_mean;
 use tenon_reporter::pretty::truncate;
@@ -14,6 +15,7 @@ use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::load::{Diagnostic, Document, LoadResult, Severity, Source, load};
 
 use super::checkout::UnknownProperties;
+use super::commit_checks::list_paths;
 use super::{Checkout, undecided_runs};
 use crate::args::{EventChoice, RunArgs};
 use crate::exit::{Exit, Failure};
@@ -71,7 +73,7 @@ pub fn select_runs(
             let unknown = || checkout.unknown_properties(event.kind, args.event.branch.as_deref());
             let to_path = |file: &str| checkout.path_in_repository(file);
             let definitions = ChangedDefinitions::find(&loaded.bundle.documents, event, &to_path);
-            find_by_event(&runs, event, &definitions, &unknown, &loaded)?
+            find_by_event(&runs, event, &definitions, &checkout.root, &unknown, &loaded)?
         }
         _ => {
             let waiting: Vec<&Document> =
@@ -169,6 +171,7 @@ fn find_by_event<'d>(
     runs: &[&'d Document],
     event: &TriggerEvent,
     definitions: &ChangedDefinitions<'_>,
+    root: &Path,
     unknown: &dyn Fn() -> UnknownProperties,
     loaded: &LoadResult,
 ) -> Result<Vec<&'d Document>, Failure> {
@@ -192,6 +195,9 @@ fn find_by_event<'d>(
             }
         }
     }
+    let unfiltered = find_unfiltered_runs(&others, event, root);
+    others.retain(|(run, _)| !unfiltered.iter().any(|other| std::ptr::eq(*other, *run)));
+    meant.extend(unfiltered);
     let waiting: Vec<&Document> = others.iter().map(|(run, _)| *run).collect();
     let undecided = if waiting.is_empty() {
         None
@@ -223,6 +229,29 @@ fn find_by_event<'d>(
     let lines = others.iter().map(|(run, why)| format!("\n  {:width$}  {why}", name(run)));
     terminal::note(&format!("{what} starts no run:{}", lines.collect::<String>()));
     Ok(meant)
+}
+
+/// Returns the waiting runs that start because their path filters do not fit the repository's files.
+fn find_unfiltered_runs<'d>(
+    waiting: &[(&'d Document, String)],
+    event: &TriggerEvent,
+    root: &Path,
+) -> Vec<&'d Document> {
+    let is_filtered = |run: &&Document| {
+        has_path_filters(annotations(run))
+            && answer_for_any_files(annotations(run), event) == Ok(TriggerDecision::Starts)
+    };
+    let mut runs: Vec<&Document> =
+        waiting.iter().map(|(run, _)| *run).filter(is_filtered).collect();
+    let Some(list) = runs.first().and_then(|_| list_paths(root)) else { return Vec::new() };
+    let paths: Vec<&str> = list.split_terminator('\0').collect();
+    let mut check = PatternCheck::new(&paths);
+    runs.retain(|run| {
+        let Some(why) = check.find_doubt(annotations(run)) else { return false };
+        terminal::note(&format!("{} starts despite its path filter, because {why}", name(run)));
+        true
+    });
+    runs
 }
 
 fn print_diagnostic(found: &Diagnostic) {

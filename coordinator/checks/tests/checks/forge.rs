@@ -33,7 +33,7 @@ pub enum Trigger {
     SkippedFor(&'static str),
     Ready,
     Label,
-    /// A push to the main branch that changes the directory `api`. Contains a version of its files.
+    /// A push that changes the directory `api`. Contains a version of its files.
     ChangedApi(usize),
 }
 
@@ -57,6 +57,8 @@ pub struct ModelForge {
     pub first_branches: BTreeMap<String, String>,
     /// Whether the branch `release` requires the summary of the main branch.
     pub has_old_rule: bool,
+    /// Whether the main branch requires a summary with its own name.
+    pub has_named_main_rule: bool,
     /// Whether the rules of all branches match every name.
     pub has_wildcard_rule: bool,
     pub requests: Vec<Request>,
@@ -101,11 +103,19 @@ impl ModelForge {
     /// Returns the name of the summary that an event's target requires.
     pub fn summary_for(&self, event: &Event) -> String {
         let target = &*event.target_branch;
-        let is_common = target == "main" || target == "release" && self.has_old_rule;
+        let is_common = target == "main" && !self.has_named_main_rule
+            || target == "release" && self.has_old_rule;
         if is_common || event.number.is_none() || self.kind == Some(Forge::GitLab) {
             return SUMMARY.to_owned();
         }
         format!("{SUMMARY} ({target})")
+    }
+
+    /// Returns whether the target of a pull request requires the summary on which the main branch relies.
+    pub fn shares_summary_with_main(&self, event: &Event) -> bool {
+        event.other_target().is_some()
+            && self.summary_for(event) == SUMMARY
+            && !self.has_named_main_rule
     }
 
     /// Returns whether a rule that requires the summary, or one that requires all statuses, is met.

@@ -16,7 +16,7 @@ const TOPICS: [&str; 3] = ["a", "b", "c"];
 const TARGETS: [&str; 3] = ["main", "release", "a"];
 
 impl World {
-    fn random_commit(&mut self) -> String {
+    fn random_commit(&mut self, branch: &str) -> String {
         let mut pipelines = vec![
             ("test", Trigger::Push),
             ("build", Trigger::Push),
@@ -33,10 +33,9 @@ impl World {
                 _ => pipelines.push((name, Trigger::Request(target))),
             }
         }
-        let of_main = self.forge.branches.get("main").and_then(|head| self.forge.api_of(head));
-        let unchanged = of_main.filter(|_| self.random.below(2) == 0);
-        pipelines
-            .push(("deploy", Trigger::ChangedApi(unchanged.unwrap_or(self.forge.commits.len()))));
+        let of_parent = self.forge.branches.get(branch).and_then(|head| self.forge.api_of(head));
+        let unchanged = of_parent.filter(|_| self.random.below(2) == 0);
+        pipelines.push(("api", Trigger::ChangedApi(unchanged.unwrap_or(self.forge.commits.len()))));
         self.forge.commit(&pipelines)
     }
 
@@ -48,7 +47,7 @@ impl World {
         let sent = self.forge.webhooks.len();
         match self.random.below(17) {
             0 | 1 => {
-                let commit = self.random_commit();
+                let commit = self.random_commit(topic);
                 self.forge.push(topic, Some(&commit));
             }
             2 | 3 => {
@@ -68,9 +67,9 @@ impl World {
                 let index = self.random.pick(0..self.forge.requests.len())?;
                 self.forge.change(index, |request| request.is_open = !request.is_open);
             }
-            14 => self.forge.comment(open?, self.random.pick(["", "test", "docs"])?),
+            14 => self.forge.comment(open?, self.random.pick(["", "test", "docs", "build"])?),
             15 => {
-                let commit = self.random_commit();
+                let commit = self.random_commit("main");
                 self.forge.push("main", Some(&commit));
             }
             _ => self.forge.push(topic, None),
@@ -120,7 +119,11 @@ impl World {
         let event = request.event.clone();
         self.note("merged", &event);
         self.forge.change(index, |request| request.is_open = false);
-        let commit = if self.random.below(2) == 0 { event.commit } else { self.random_commit() };
+        let commit = if self.random.below(2) == 0 {
+            event.commit
+        } else {
+            self.random_commit(&event.target_branch)
+        };
         self.forge.push(&event.target_branch, Some(&commit));
         Some(())
     }
@@ -133,7 +136,8 @@ fn play(seed: u64, bug: Option<Bug>) -> Option<String> {
     let world = || cluster.world.borrow_mut();
     world().bug = bug;
     world().forge.has_old_rule = seed.is_multiple_of(5);
-    let first = world().random_commit();
+    world().forge.has_named_main_rule = seed.is_multiple_of(10);
+    let first = world().random_commit("a");
     world().forge.push("a", Some(&first));
     if seed % 4 < 2 {
         for _ in 0..6 {
@@ -170,6 +174,7 @@ fn play(seed: u64, bug: Option<Bug>) -> Option<String> {
             tasks[chosen].take_if(|task| task.as_mut().poll(&mut context).is_ready());
         }
         let borrowed = world().find_borrowed_summary();
+        let borrowed = borrowed.or_else(|| world().find_unmatched_summary());
         let violation = world().violation.take();
         world().violation = violation.or(borrowed);
         world().merge_on_green();
@@ -192,6 +197,7 @@ fn play(seed: u64, bug: Option<Bug>) -> Option<String> {
     }
     let world = cluster.world.borrow();
     let violation = world.violation.clone().or_else(|| world.find_wrong_status());
+    let violation = violation.or_else(|| world.find_forgotten_failure());
     let violation = violation.or_else(|| world.find_untested_change())?;
     Some(format!("{}\nseed {seed}: {violation}", world.log.join("\n")))
 }
@@ -220,6 +226,9 @@ fn the_histories_find_deliberate_bugs() {
         Bug::ForgetsReruns,
         Bug::SharesSummaryBetweenTargets,
         Bug::TrustsPreviousCommitOfWebhook,
+        Bug::LendsSummaryOfMainBranch,
+        Bug::CountsRequestedRuns,
+        Bug::ForgetsFilteredFailures,
     ] {
         let found = (0..2_000).find_map(|seed| play(seed, Some(bug)));
         let found = found.unwrap_or_else(|| panic!("{bug:?} was not found"));

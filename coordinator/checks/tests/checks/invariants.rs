@@ -74,20 +74,74 @@ impl World {
             is_green && forge.commits[&event.commit].iter().any(is_missing)
         };
         // These rules cannot tell the targets apart.
-        if forge.kind == Some(Forge::GitLab) || forge.has_old_rule {
-            return None;
-        }
-        let (index, _) = forge.open_requests().find(|(_, request)| is_borrowed(&request.event))?;
+        let is_ambiguous = |event: &Event| {
+            forge.kind == Some(Forge::GitLab)
+                || forge.has_old_rule && event.target_branch == "release"
+        };
+        let mut requests = forge.open_requests().map(|(index, request)| (index, &request.event));
+        let (index, _) = requests.find(|(_, event)| !is_ambiguous(event) && is_borrowed(event))?;
         Some(format!("pull request {index} has a summary that was not earned for its target"))
+    }
+
+    /// Checks that a run which a comment has started does not stand for a missing trigger.
+    pub fn find_unmatched_summary(&self) -> Option<String> {
+        let forge = &self.forge;
+        let is_unearned = |event: &Event| {
+            let name = forge.summary_for(event);
+            let may_match = |(_, trigger): &(&str, Trigger)| match *trigger {
+                Trigger::Request(target) | Trigger::SkippedFor(target) => {
+                    forge.summary_for(&Event { target_branch: target.to_owned(), ..event.clone() })
+                        == name
+                }
+                Trigger::Ready | Trigger::Label => true,
+                // The commits of the histories have path filters, so their pushes stand for no pull request.
+                Trigger::Push | Trigger::ChangedApi(_) => false,
+            };
+            forge.statuses_of(event).get(&name) == Some(&CommitState::Succeeded)
+                && !forge.main_commits.contains(&event.commit)
+                && !forge.commits[&event.commit].iter().any(may_match)
+        };
+        let (index, _) = forge.open_requests().find(|(_, request)| is_unearned(&request.event))?;
+        Some(format!("pull request {index} is green, although no trigger matches it"))
+    }
+
+    /// Returns the runs of the pushes to a branch that have had the same directory `api` as a commit.
+    fn list_api_runs(&self, branch: &str, commit: &str) -> Vec<&Run> {
+        let has_same_files = |run: &&Run| {
+            (&*run.pipeline, &*run.event.target_branch) == ("api", branch)
+                && self.forge.api_of(&run.event.commit) == self.forge.api_of(commit)
+        };
+        self.runs.iter().filter(has_same_files).collect()
+    }
+
+    /// Checks that a green summary needs a successful run for the directory `api` of its branch, even
+    /// if the latest push has not changed it.
+    pub fn find_forgotten_failure(&self) -> Option<String> {
+        let forge = &self.forge;
+        let requests = forge.open_requests().map(|(_, request)| request.event.clone());
+        let requests = requests.filter(|request| !forge.main_commits.contains(&request.commit));
+        let pushes = compare_refs(&forge.first_branches, &forge.branches).into_iter();
+        let is_forgotten = |event: &Event| {
+            let Event { source_branch: branch, commit, .. } = event;
+            let first = forge.first_branches.get(branch).and_then(|first| forge.api_of(first));
+            let runs = self.list_api_runs(branch, commit);
+            forge.statuses_of(event).get(&forge.summary_for(event)) == Some(&CommitState::Succeeded)
+                && first != forge.api_of(commit)
+                && runs.iter().all(|run| run.state != CommitState::Succeeded)
+        };
+        let mut events = requests.chain(pushes.filter(|push| push.target_branch == "main"));
+        Some(format!(
+            "{} is green, although `api` has not passed",
+            events.find(is_forgotten)?.what()
+        ))
     }
 
     /// Checks that the current files in `api` on the main branch have had a run.
     pub fn find_untested_change(&self) -> Option<String> {
         let forge = &self.forge;
-        let current = forge.api_of(forge.branches.get("main")?)?;
-        let runs = self.runs.iter().filter(|run| run.pipeline == "deploy");
-        let mut tested = runs.map(|run| &run.event.commit).chain(forge.first_branches.get("main"));
-        (!tested.any(|commit| forge.api_of(commit) == Some(current)))
+        let head = forge.branches.get("main")?;
+        let first = forge.first_branches.get("main").and_then(|first| forge.api_of(first));
+        (first != forge.api_of(head) && self.list_api_runs("main", head).is_empty())
             .then(|| "a change of the main branch was never tested".to_owned())
     }
 
@@ -134,12 +188,19 @@ impl World {
             let has_summary = event.number.is_some() || event.target_branch == "main";
             let has_draft =
                 requests.iter().any(|request| request.commit == event.commit && request.is_draft);
+            let is_carried_failure = |run: &Run| {
+                run.pipeline == "api"
+                    && self.forge.api_of(&run.event.commit) == self.forge.api_of(&event.commit)
+                    && !self.has_passed(&run.event, "api")
+            };
             let is_right = match statuses.get(&self.forge.summary_for(event)) {
                 Some(CommitState::Running) => false,
                 _ if !has_summary || selected.is_empty() => true,
                 Some(CommitState::Succeeded) => self.find_unpassed(event).is_none(),
-                Some(CommitState::Failed | CommitState::Cancelled) => failures().next().is_some(),
-                Some(CommitState::Held) => has_draft,
+                Some(CommitState::Failed | CommitState::Cancelled) => {
+                    failures().next().is_some() || self.runs.iter().any(is_carried_failure)
+                }
+                Some(CommitState::Held) => has_draft || self.forge.shares_summary_with_main(event),
                 None => false,
             };
             if !is_right {

@@ -23,6 +23,9 @@ pub enum Bug {
     ForgetsReruns,
     SharesSummaryBetweenTargets,
     TrustsPreviousCommitOfWebhook,
+    LendsSummaryOfMainBranch,
+    CountsRequestedRuns,
+    ForgetsFilteredFailures,
 }
 
 #[derive(Clone, Debug)]
@@ -357,6 +360,11 @@ impl Cluster {
             };
             selection.other_summaries =
                 Some(find_other_summaries(self, &event, is_required).await?);
+            let World { forge, bug, .. } = &*self.world.borrow();
+            if forge.shares_summary_with_main(&event) && *bug != Some(Bug::LendsSummaryOfMainBranch)
+            {
+                selection.reserved_summaries.insert(SUMMARY.to_owned());
+            }
         }
         if !event.is_own_code() {
             selection.coverage =
@@ -374,13 +382,24 @@ impl Cluster {
                 forge.commits[&event.commit].iter().any(|(_, on)| *on == Trigger::Ready);
             selection.reads.changed_files = forge.commits[&event.commit]
                 .iter()
-                .any(|(_, on)| matches!(on, Trigger::SkippedFor(_)));
+                .any(|(_, on)| matches!(on, Trigger::SkippedFor(_) | Trigger::ChangedApi(_)));
             forge.select(&event)
         };
+        let bug = self.world.borrow().bug;
         if self.changes_api(&event) {
-            selected.push(("deploy", true));
+            selected.push(("api", true));
+        } else if event.number.is_none() && bug != Some(Bug::ForgetsFilteredFailures) {
+            let unpassed = selection.carry_checks(&["api".to_owned()], true);
+            selected.extend(unpassed.contains("api").then_some(("api", true)));
         }
-        selected.retain(|(name, _)| event.named_run().is_none_or(|named| named == *name));
+        let named = event.named_run();
+        if let Some(named) = &named {
+            let forge = &self.world.borrow().forge;
+            let mut names = forge.commits[&event.commit].iter().map(|(name, _)| *name);
+            selected = Vec::from_iter(names.find(|name| name == named).map(|name| (name, true)));
+        }
+        selection.has_matches |=
+            !selected.is_empty() && (named.is_none() || bug == Some(Bug::CountsRequestedRuns));
         selected.retain(|(name, _)| selection.find_equivalent_run(name).is_none());
         if event.selects_all() {
             selection.coverage = Coverage::Complete;
@@ -402,7 +421,7 @@ impl Cluster {
         let processed =
             event.processed.as_ref().filter(|_| *bug != Some(Bug::TrustsPreviousCommitOfWebhook));
         event.number.is_none()
-            && event.target_branch == "main"
+            && forge.api_of(&event.commit).is_some()
             && forge.api_of(&event.commit) != forge.api_of(processed.unwrap_or(&event.before))
     }
 

@@ -25,6 +25,12 @@ impl Story {
         story
     }
 
+    /// Pushes a new commit to `topic`, whose statuses the story then looks at.
+    fn push(&mut self, pipelines: &[(&'static str, Trigger)]) {
+        self.commit = self.cluster.world.borrow_mut().forge.commit(pipelines);
+        self.act(|forge| forge.push("topic", Some(&self.commit)));
+    }
+
     fn act<T>(&self, action: impl FnOnce(&mut ModelForge) -> T) {
         action(&mut self.cluster.world.borrow_mut().forge);
         self.cluster.settle();
@@ -133,16 +139,88 @@ fn the_first_comparison_starts_the_checks_of_open_pull_requests() {
 }
 
 #[test]
-fn only_a_branch_that_requires_it_gets_the_summary_of_the_main_branch() {
-    for (has_old_rule, expected) in [
-        (false, "all checks (release): Succeeded, ci: Succeeded"),
-        (true, "all checks: Succeeded, all checks (release): Succeeded, ci: Succeeded"),
+fn another_branch_gets_the_summary_of_the_main_branch_only_if_that_does_not_require_it() {
+    for (has_old_rule, has_named_main_rule, common) in [
+        (false, false, ""),
+        (true, false, "all checks: Held, "),
+        (true, true, "all checks: Succeeded, "),
     ] {
         let story = Story::new(&[("ci", SkippedFor("release"))]);
         story.act(|forge| forge.has_old_rule = has_old_rule);
+        story.act(|forge| forge.has_named_main_rule = has_named_main_rule);
         story.act(|forge| forge.open("topic", "release", false));
-        story.shows(expected);
+        story.shows(&format!("{common}all checks (release): Succeeded, ci: Succeeded"));
     }
+}
+
+#[test]
+fn a_shared_summary_turns_green_when_the_commit_has_passed_for_both_branches() {
+    for (for_main, common) in [("main", "Succeeded"), ("other", "Held")] {
+        let story = Story::new(&[("ci", SkippedFor("release")), ("ci", SkippedFor(for_main))]);
+        story.act(|forge| forge.has_old_rule = true);
+        story.act(|forge| forge.open("topic", "release", false));
+        story.act(|forge| forge.open("topic", "main", false));
+        story.shows(&format!(
+            "all checks: {common}, all checks (release): Succeeded, ci: Succeeded"
+        ));
+    }
+}
+
+#[test]
+fn a_requested_run_can_fail_a_pull_request_without_triggers_but_cannot_make_it_green() {
+    for (result, summary) in [(Succeeded, "Held"), (Failed, "Failed")] {
+        let story = Story::new(&[("docs", Request("pages"))]);
+        story.act(|forge| forge.open("topic", "main", false));
+        story.act(|forge| forge.comment(0, "docs"));
+        story.end(0, result);
+        story.shows(&format!("all checks: {summary}, docs: {result:?}"));
+    }
+}
+
+#[test]
+fn the_push_to_an_unrelated_branch_does_not_stand_for_a_pull_request() {
+    let mut story = Story::new(&[]);
+    story.commit = story.cluster.world.borrow_mut().forge.commit(&[("docs", Push)]);
+    story.act_without_webhook(|forge| forge.push("topic", Some(&story.commit)));
+    story.act(|forge| forge.push("pages", Some(&story.commit)));
+    story.end(0, Succeeded);
+    story.act(|forge| forge.open("topic", "main", false));
+    story.shows("all checks: Held, docs: Succeeded");
+}
+
+#[test]
+fn a_filtered_check_follows_its_branch_until_it_has_passed() {
+    let files = |api| [("api", ChangedApi(api)), ("lint", SkippedFor("main"))];
+    let mut story = Story::new(&files(1));
+    story.act(|forge| forge.open("topic", "main", false));
+    story.push(&files(1));
+    story.shows("all checks: Running, api: Running, lint: Succeeded");
+    story.end(0, Failed);
+    story.shows("all checks: Failed, api: Failed, lint: Succeeded");
+    story.push(&files(1));
+    story.shows("all checks: Failed, api: Failed, lint: Succeeded");
+
+    story.cluster.world.borrow_mut().rerun(0);
+    story.cluster.settle();
+    story.shows("all checks: Running, api: Running, lint: Succeeded");
+    story.end(1, Succeeded);
+    story.shows("all checks: Succeeded, api: Succeeded, lint: Succeeded");
+    story.push(&files(1));
+    story.shows("all checks: Succeeded, lint: Succeeded");
+    assert_eq!(story.cluster.world.borrow().runs.len(), 2);
+}
+
+#[test]
+fn a_failure_outlasts_a_push_with_skip_ci() {
+    let mut story = Story::new(&[("api", ChangedApi(1))]);
+    story.end(0, Failed);
+    story.act(|forge| {
+        let commit = forge.commit(&[("api", ChangedApi(1))]);
+        forge.suppressed.insert(commit.clone());
+        forge.push("topic", Some(&commit));
+    });
+    story.push(&[("api", ChangedApi(1))]);
+    story.shows("api: Running");
 }
 
 #[test]
@@ -166,21 +244,16 @@ fn a_required_summary_of_an_earlier_target_never_turns_green() {
 }
 
 #[test]
-fn skip_ci_does_not_cover_the_changes_of_a_lost_push() {
-    for (is_lost, deployments) in [(false, 1), (true, 2)] {
-        let story = Story::new(&[]);
-        let push = |forge: &mut ModelForge, api, is_suppressed: bool| {
-            let commit = forge.commit(&[("deploy", ChangedApi(api))]);
+fn the_changes_of_a_push_with_skip_ci_count_for_the_next_one() {
+    let story = Story::new(&[]);
+    for (api, is_suppressed, runs) in [(1, false, 1), (2, true, 1), (2, false, 2), (2, false, 2)] {
+        story.act(|forge| {
+            let commit = forge.commit(&[("api", ChangedApi(api))]);
             forge.suppressed.extend(is_suppressed.then(|| commit.clone()));
             forge.push("main", Some(&commit));
-        };
-        story.act(|forge| push(forge, 1, false));
-        if is_lost {
-            story.act_without_webhook(|forge| push(forge, 2, false));
-        }
-        story.act(|forge| push(forge, 2, true));
-        story.act(|forge| push(forge, 2, false));
-        assert_eq!(story.cluster.world.borrow().runs.len(), deployments);
+        });
+        assert_eq!(story.cluster.world.borrow().runs.len(), runs);
+        story.end(runs - 1, Succeeded);
     }
 }
 

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use tenon_checks::{CommitChecks, SUMMARY, Store, Suite};
+use tenon_checks::{CommitChecks, Coverage, SUMMARY, Store, Suite};
 use tenon_forge::{AuthorTrust, CommentCommand, Delivery, Event, EventKind, Repository, Stage};
 use tenon_service::StepError;
 use tenon_service::object_keys::delivery_key;
@@ -53,6 +53,7 @@ impl RepositoryWorker {
 
     /// For `/retest` or `/test` on a pull request, repeats the unsuccessful checks that keep its summary
     /// red although the comment has not `selected` them: those of its branch, and of a removed label.
+    /// Also repeats the push to its branch if `[skip ci]` has suppressed the runs of that push.
     pub(super) async fn repeat_other_checks(
         &self,
         FetchedEvent { repository, delivery, event, .. }: FetchedEvent<'_>,
@@ -74,12 +75,16 @@ impl RepositoryWorker {
                 && !suite.targets_main;
             let is_request =
                 known.number == event.number && known.target_branch == event.target_branch;
+            if is_branch && suite.coverage == Coverage::Suppressed && event.selects_all() {
+                targets.push((suite, None));
+                continue;
+            }
             for (name, check) in &suite.checks {
                 let has_failed =
                     !check.runs.is_empty() && check.verdict.is_final() && !check.verdict.is_green();
                 let is_meant = event.named_run().is_none_or(|named| named == *name);
                 if has_failed && is_meant && (is_branch || is_request && !selected.contains(name)) {
-                    targets.push((suite, name.as_str()));
+                    targets.push((suite, Some(name.as_str())));
                 }
             }
         }
@@ -90,8 +95,7 @@ impl RepositoryWorker {
             return Ok(());
         }
         for (suite, name) in targets {
-            let repeated =
-                self.create_repetition(repository, delivery, event, suite, Some(name)).await?;
+            let repeated = self.create_repetition(repository, delivery, event, suite, name).await?;
             // A command such as `/deploy` is only repeated by itself.
             let is_commanded = repeated.events.iter().any(Event::is_comment)
                 || repeated.payload.is_none() && suite.event.number.is_some();

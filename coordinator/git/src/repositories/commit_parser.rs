@@ -8,7 +8,7 @@ use tenon_service::StepError;
 use tenon_service::parser::{Job, NoQuestion, Parser};
 use tokio::task::block_in_place;
 
-use super::selection::{SelectRuns, Selection};
+use super::selection::{RunFilter, SelectRuns, Selection};
 use crate::GitService;
 
 /// A parser that has loaded the files of a commit.
@@ -28,6 +28,13 @@ impl CommitParser {
         let (parser, selection) = block_in_place(|| start(handle, &load))?;
         let parser = Mutex::new(Some(parser));
         Ok((CommitParser { handle: handle.clone(), load, parser }, selection))
+    }
+
+    /// Loads the same files in a new parser, and selects their runs with another filter.
+    pub fn select_again(self, filter: RunFilter) -> Result<(CommitParser, Selection), StepError> {
+        let CommitParser { handle, load, parser } = self;
+        drop(parser);
+        CommitParser::open(&handle, SelectRuns { filter, ..load })
     }
 
     /// Runs a job that needs the loaded files. The job returns `None` if they lack its run.

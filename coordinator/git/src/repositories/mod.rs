@@ -73,6 +73,7 @@ mod target_rules;
 mod tests;
 pub(crate) mod tokens;
 mod trial_start;
+mod unfiltered_runs;
 pub(crate) mod verdict_cache;
 mod verdict_subjects;
 mod verdicts;

@@ -1,12 +1,12 @@
-//! Finds the runs that a pull request does not start only because of the files that it changes.
-//! They get the commit status "skipped", so that a required status does not prevent the merge.
+//! Finds the runs that an event does not start only because of the files that it changes. For a pull
+//! request, they get the commit status "skipped", so that a required status does not prevent the merge.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tenon_intake::as_code::{
     AnnotationError, ChangedFiles, TriggerDecision, TriggerEvent, TriggerKind, answer,
-    answer_for_any_files, example_path,
+    answer_for_any_files, example_path, has_path_filters,
 };
 use tenon_tekton::load::PIPELINES_AS_CODE_PREFIX;
 
@@ -19,6 +19,17 @@ pub struct PathFilters {
 impl PathFilters {
     pub fn new(event: &TriggerEvent) -> PathFilters {
         PathFilters { trial: TriggerEvent { budget: Default::default(), ..event.clone() } }
+    }
+
+    /// Returns whether the conditions of a run that do not concern files may accept the event.
+    pub fn may_be_only_obstacle(&mut self, annotations: &BTreeMap<String, String>) -> bool {
+        if !has_path_filters(annotations) {
+            return false;
+        }
+        let files = std::mem::take(&mut self.trial.files);
+        let decision = answer_for_any_files(annotations, &self.trial);
+        self.trial.files = files;
+        matches!(decision, Ok(TriggerDecision::Starts) | Err(_))
     }
 
     /// Returns whether a run that the pull request does not start would start for other files.

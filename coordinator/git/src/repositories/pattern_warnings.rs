@@ -1,10 +1,9 @@
-//! Warns about the patterns of path filters that match no file of a commit: in the status
-//! "skipped", in the delivery, and in `tenon repos test`.
+//! Finds the path filters that do not fit the files of a commit. They cannot skip a run, and
+//! `tenon repos test` warns about them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use tenon_forge::TriggerResult;
 use tenon_intake::as_code::PatternCheck;
 use tenon_proto::control::v1::RepositoryCheck;
 use tenon_service::StepError;
@@ -14,11 +13,8 @@ use super::check::unchecked;
 use super::checkout::Checkout;
 use super::commit_parser::CommitParser;
 use super::outcome::shorten;
-use super::selection::{LoadedCommit, Selection};
+use super::selection::LoadedCommit;
 
-/// The description of the status of a PipelineRun that path filters have skipped.
-const SKIPPED_BY_PATHS: &str =
-    "Skipped: no changed file matches the path filter, so nothing was run";
 /// The maximum number of warnings in the result of `tenon repos test`.
 const MAX_LISTED_WARNINGS: usize = 20;
 
@@ -27,7 +23,7 @@ const MAX_LISTED_WARNINGS: usize = 20;
 pub struct CheckPatterns {
     /// The result of [`Checkout::list_all_paths`].
     paths: String,
-    /// The runs whose skip needs a reason. `None` checks all patterns of all runs.
+    /// The runs whose filters must justify a skip. `None` checks all patterns of all runs.
     skipped: Option<BTreeSet<String>>,
 }
 
@@ -46,14 +42,16 @@ impl Job for CheckPatterns {
         let mut check = PatternCheck::new(&paths);
         let mut warnings = BTreeMap::new();
         for (name, annotations) in &commit.files.filtered_runs {
-            if self.skipped.as_ref().is_some_and(|skipped| !skipped.contains(name)) {
-                continue;
-            }
-            let mut unmatched = check.find_unmatched(annotations);
-            unmatched.retain(|pattern| pattern.may_skip_run || self.skipped.is_none());
-            if !unmatched.is_empty() {
-                let messages = unmatched.into_iter().map(|pattern| pattern.warning.message);
-                warnings.insert(name.clone(), messages.collect());
+            let messages: Vec<String> = match &self.skipped {
+                Some(skipped) if !skipped.contains(name) => continue,
+                Some(_) => check.find_doubt(annotations).into_iter().collect(),
+                None => {
+                    let unmatched = check.find_unmatched(annotations).into_iter();
+                    unmatched.map(|warning| warning.message).collect()
+                }
+            };
+            if !messages.is_empty() {
+                warnings.entry(name.clone()).or_insert(messages);
             }
         }
         Some(PatternWarnings(warnings))
@@ -70,21 +68,26 @@ impl PatternWarnings {
         parser.run(&job, &mut NoQuestion::answer)
     }
 
-    /// Finds the patterns that may have caused a wrong skip. A commit with too many files gets no
-    /// warnings, because its runs must still start.
-    pub async fn of_skipped_runs(
+    /// Returns the runs among `filtered` whose path filters cannot justify a skip, each with the reason.
+    pub async fn find_doubts(
         parser: &CommitParser,
         checkout: &Checkout,
-        selection: &Selection,
-    ) -> PatternWarnings {
-        if selection.skipped.is_empty() || !selection.has_path_filters {
-            return PatternWarnings::default();
+        filtered: &[String],
+    ) -> Result<BTreeMap<String, String>, StepError> {
+        if filtered.is_empty() {
+            return Ok(BTreeMap::new());
         }
-        let skipped = selection.skipped.iter().cloned().collect();
-        PatternWarnings::find(parser, checkout, Some(skipped)).await.unwrap_or_else(|error| {
-            tracing::debug!(%error, "cannot compare the path filters with the files of the commit");
-            PatternWarnings::default()
-        })
+        let skipped = filtered.iter().cloned().collect();
+        match PatternWarnings::find(parser, checkout, Some(skipped)).await {
+            Ok(PatternWarnings(found)) => {
+                Ok(found.into_iter().map(|(name, messages)| (name, messages.concat())).collect())
+            }
+            Err(StepError::Permanent(why)) => {
+                let why = format!("its patterns could not be compared with all files: {why}");
+                Ok(filtered.iter().map(|name| (name.clone(), why.clone())).collect())
+            }
+            Err(error) => Err(error),
+        }
     }
 
     /// Returns a check for each pattern that matches no file. Its files may be added later, so the
@@ -107,28 +110,5 @@ impl PatternWarnings {
         });
         let checks = messages.map(|message| unchecked("filters", shorten(&message)));
         checks.take(MAX_LISTED_WARNINGS).collect()
-    }
-
-    /// Returns whether a run has a warning.
-    pub fn concern(&self, run: &str) -> bool {
-        self.0.contains_key(run)
-    }
-
-    /// Returns the description of the status of a skipped run.
-    pub fn describe_skip(&self, run: &str) -> String {
-        match self.0.get(run).and_then(|messages| messages.first()) {
-            Some(message) => format!("Skipped, but {message} of this commit; correct or remove it"),
-            None => SKIPPED_BY_PATHS.to_owned(),
-        }
-    }
-
-    /// Adds the warnings to the reasons why their runs have not started.
-    pub fn add_to_findings(&self, findings: &mut [TriggerResult]) {
-        for finding in findings.iter_mut().filter(|finding| !finding.failed) {
-            if let Some(messages) = self.0.get(&finding.name) {
-                let warnings = messages.join(", and ");
-                finding.why = format!("{}; warning: {warnings} of this commit", finding.why);
-            }
-        }
     }
 }

@@ -34,7 +34,7 @@ use super::source_head::SourceHead;
 use super::start_errors::FailedEvent;
 use super::start_runs::{FetchedEvent, NO_PIPELINE_FILES};
 use super::submit::repository_urls;
-use super::target_rules::read_other_summaries;
+use super::target_rules::{read_other_summaries, read_reserved_summaries};
 use super::verified_origin::is_main_branch;
 
 /// The message for an event that starts no runs because of its commit message.
@@ -162,8 +162,10 @@ impl RepositoryWorker {
             _ => head.age(event, known.as_ref().map(|known| &known.event)),
         };
         let summaries = read_other_summaries(store, event, head.main_branch(), outcome).await?;
+        let reserved = read_reserved_summaries(store, event, summaries.as_ref()).await?;
         outcome.selection = Selection::begin(store, &delivery.id, event, age).await?;
         outcome.selection.other_summaries = summaries;
+        outcome.selection.reserved_summaries = reserved;
         outcome.selection.forge = delivery.forge;
         outcome.selection.is_admitted = is_admitted;
         locate_on_main_branch(&mut outcome.selection, event, &head, checkout).await?;

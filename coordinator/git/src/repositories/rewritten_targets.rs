@@ -26,7 +26,14 @@ pub(super) async fn recheck_requests_to(
         return Ok(());
     }
     let requests = find_filtered_requests_to(store, &push.target_branch).await?;
-    if requests.is_empty() || checkout.descends_from(previous).await? {
+    if requests.is_empty() {
+        return Ok(());
+    }
+    // After `[skip ci]`, the last processed commit is older than the previous head.
+    let has_other_head = push.before != *previous && push.before.bytes().any(|byte| byte != b'0');
+    if checkout.descends_from(previous).await?
+        && (!has_other_head || checkout.descends_from(&push.before).await?)
+    {
         return Ok(());
     }
     await_new_selection(store, &requests).await?;

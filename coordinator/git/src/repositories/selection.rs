@@ -48,6 +48,8 @@ pub struct SelectRuns {
 pub enum RunFilter {
     /// Those whose triggers match the event.
     Matching,
+    /// Those whose triggers match the event, without the path filters of the runs with these names.
+    MatchingUnfiltered(BTreeSet<String>),
     /// The one with this name, regardless of its triggers.
     Named(String),
     All,
@@ -223,6 +225,8 @@ pub struct Selection {
     pub findings: Vec<TriggerResult>,
     /// The PipelineRuns that a pull request would start if it changed other files.
     pub skipped: Vec<String>,
+    /// The PipelineRuns that only the changed files of a push or pull request keep from starting.
+    pub filtered: Vec<String>,
     /// Whether any PipelineRun has patterns for paths.
     pub has_path_filters: bool,
     /// The valid names of the PipelineRuns that do not have the requested name.
@@ -301,7 +305,10 @@ pub fn select_runs(
             ..TriggerResult::default()
         };
         let answer = match filter {
-            RunFilter::Matching => definitions.decide(run),
+            RunFilter::MatchingUnfiltered(names) if names.contains(name) => {
+                as_code::answer_for_any_files(annotations, event)
+            }
+            RunFilter::Matching | RunFilter::MatchingUnfiltered(_) => definitions.decide(run),
             RunFilter::Named(named) if named.trim_end_matches('-') != name => {
                 // A forge renders these names as Markdown, and turns `www.` into a link.
                 if is_subdomain(name) && !name.starts_with("www.") {
@@ -314,7 +321,7 @@ pub fn select_runs(
         match answer {
             // Runs with the same `generateName` would share one check, and only one would start.
             Ok(TriggerDecision::Starts)
-                if matches!(filter, RunFilter::Matching)
+                if matches!(filter, RunFilter::Matching | RunFilter::MatchingUnfiltered(_))
                     && selection.runs.iter().any(|other| other.name == name) =>
             {
                 let file = &run.source.name;
@@ -337,6 +344,9 @@ pub fn select_runs(
             }
             Ok(TriggerDecision::Waits(why)) => {
                 let mut why = describe_expression(annotations, event).unwrap_or(why);
+                if path_filters.may_be_only_obstacle(annotations) {
+                    selection.filtered.push(name.to_owned());
+                }
                 match path_filters.are_only_obstacle(annotations) {
                     Ok(true) => selection.skipped.push(name.to_owned()),
                     Ok(false) => {}

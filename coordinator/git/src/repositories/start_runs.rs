@@ -22,16 +22,19 @@ use super::commit_parser::CommitParser;
 use super::forge_requests::{can_write, fetch_pull_request};
 use super::outcome::DeliveryOutcome;
 use super::outdated_runs::NewerCommitCache;
-use super::pattern_warnings::PatternWarnings;
 use super::secrets::{describe_withheld_secrets, find_withheld_credentials};
 use super::selection::{
     MatchRuns, NO_TRIGGERS, RunFilter, SelectRuns, SelectedRun, Selection, may_be_large,
 };
 use super::submit::{RunTrigger, to_label_value};
+use super::unfiltered_runs::find_unfiltered_runs;
 use super::verified_origin::is_main_branch;
 
 /// The maximum number of statuses "skipped" for one event.
 const MAX_SKIPPED_STATUSES: usize = 500;
+/// The description of the status of a PipelineRun that path filters have skipped.
+const SKIPPED_BY_PATHS: &str =
+    "Skipped: no changed file matches the path filter, so nothing was run";
 /// The remark about a run that a repeated event does not start again.
 const STARTED_EARLIER: &str = "was started by an earlier delivery for the same event";
 /// The message for a run whose files contain the params or text of a comment on a commit.
@@ -183,13 +186,23 @@ impl RepositoryWorker {
                 .map_or(MAX_YAML_SIZE.as_usize(), |(_, selection)| selection.yaml_size);
             outcome.count_file_bytes(size)?;
         }
-        let (parser, mut selection) = opened?;
+        let (mut parser, mut selection) = opened?;
+        let mut filtered = std::mem::take(&mut selection.filtered);
+        filtered.retain(|name| !selected.contains(name));
+        let unfiltered = find_unfiltered_runs(fetched, &parser, filtered, outcome).await?;
+        if !unfiltered.is_empty() {
+            outcome.operations += selection.operations;
+            cpu_budget::allow_parsing(file_bytes);
+            (parser, selection) = parser.select_again(RunFilter::MatchingUnfiltered(unfiltered))?;
+        }
+        if named.is_none() && !is_remark(event) {
+            outcome.selection.has_matches |=
+                !selection.runs.is_empty() || view.is_decisive && !selection.skipped.is_empty();
+        }
         selection.skipped.retain(|name| !selected.contains(name));
         selection.findings.retain(|found| view.is_decisive && !selected.contains(&found.name));
         if view.is_decisive && !is_remark(event) {
-            let warnings = PatternWarnings::of_skipped_runs(&parser, checkout, &selection).await;
-            warnings.add_to_findings(&mut selection.findings);
-            add_checks_without_runs(repository, &selection, &warnings, outcome);
+            add_checks_without_runs(repository, &selection, outcome);
         }
         let Selection { mut runs, findings, other_names, lacks_triggers, operations, .. } =
             selection;
@@ -372,15 +385,13 @@ fn is_remark(event: &Event) -> bool {
 fn add_checks_without_runs(
     repository: &Repository,
     selection: &Selection,
-    warnings: &PatternWarnings,
     outcome: &mut DeliveryOutcome,
 ) {
     if outcome.hides_errors {
         return;
     }
     for name in selection.skipped.iter().take(MAX_SKIPPED_STATUSES) {
-        let check = outcome.selection.add(name, Verdict::skipped(&warnings.describe_skip(name)));
-        check.has_doubtful_filter = warnings.concern(name);
+        outcome.selection.add(name, Verdict::skipped(SKIPPED_BY_PATHS));
     }
     let (errors, unmatched): (Vec<_>, Vec<_>) =
         selection.findings.iter().partition(|found| found.failed);

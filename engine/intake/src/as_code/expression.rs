@@ -2,7 +2,6 @@
 //! Language (CEL) that decides which events start a run.
 
 use std::collections::{BTreeSet, HashMap};
-use std::str::Chars;
 
 use cel::{ExecutionError, Value};
 use tenon_cel::{
@@ -12,6 +11,7 @@ use tenon_cel::{
 use super::annotations::AnnotationError;
 use super::event::{ChangedFiles, TriggerEvent, TriggerKind};
 use super::path_filter::{Effect, PathFilter};
+use super::path_literals::{Comparison, find_path_literals};
 
 pub(super) const ANNOTATION: &str = "on-cel-expression";
 pub(super) const PATH_CHANGED: &str = "pathChanged";
@@ -142,60 +142,13 @@ fn define_variables(
     Ok(())
 }
 
-/// Returns the string literals on which an expression calls `pathChanged()`. A match skips the run
-/// if the call is negated, directly or as a part of a group in parentheses.
-pub(super) fn find_literal_patterns(text: &str) -> Vec<(String, Effect)> {
-    let mut found = Vec::new();
-    // For each open parenthesis, whether the code before it was negated.
-    let mut outer = Vec::new();
-    let (mut is_group_negated, mut follows_not) = (false, false);
-    let mut chars = text.chars();
-    while let Some(character) = chars.next() {
-        let is_negated = is_group_negated != follows_not;
-        match character {
-            '(' => outer.push(std::mem::replace(&mut is_group_negated, is_negated)),
-            ')' => is_group_negated = outer.pop().unwrap_or(false),
-            '/' if chars.as_str().starts_with('/') => _ = chars.find(|next| *next == '\n'),
-            '"' | '\'' => {
-                let literal = read_literal(&mut chars, character);
-                let method = chars.as_str().trim_start().strip_prefix('.').map(str::trim_start);
-                if method.is_some_and(|method| method.starts_with(PATH_CHANGED)) {
-                    let effect = if is_negated { Effect::Skips } else { Effect::Starts };
-                    found.extend(literal.map(|literal| (literal, effect)));
-                }
-            }
-            _ => {}
-        }
-        follows_not = character == '!' || follows_not && character.is_whitespace();
-    }
-    found
-}
-
-/// Reads a string literal after its opening quote. Returns `None` if it is not closed, has triple
-/// quotes, or has another escape sequence than `\\`.
-fn read_literal(chars: &mut Chars<'_>, quote: char) -> Option<String> {
-    if let Some(inside) = chars.as_str().strip_prefix(&String::from_iter([quote; 2])) {
-        *chars = inside.split_once(&String::from_iter([quote; 3])).unwrap_or_default().1.chars();
-        return None;
-    }
-    let mut literal = String::new();
-    let mut is_plain = true;
-    loop {
-        let character = chars.next()?;
-        if character == quote {
-            return is_plain.then_some(literal);
-        }
-        is_plain &= character != '\\' || chars.next()? == '\\';
-        literal.push(character);
-    }
-}
-
 /// Creates the function `"PATTERN".pathChanged()` for the expression `text`.
 fn path_changed(text: &str, event: &TriggerEvent, view: FileView) -> Predicate {
     let files = event.files.clone();
-    let literals = find_literal_patterns(text).into_iter();
-    let negated: BTreeSet<String> = literals
-        .filter_map(|(pattern, effect)| (effect == Effect::Skips).then_some(pattern))
+    let negated: BTreeSet<String> = find_path_literals(text)
+        .into_iter()
+        .filter(|literal| (literal.comparison, literal.effect) == (Comparison::Glob, Effect::Skips))
+        .map(|literal| literal.text)
         .collect();
     Box::new(move |pattern, meter| {
         let failed = |message: String| ExecutionError::function_error(PATH_CHANGED, message);

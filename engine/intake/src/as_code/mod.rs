@@ -17,6 +17,7 @@ mod misspelt_triggers;
 mod named;
 mod owners;
 mod path_filter;
+mod path_literals;
 mod pattern;
 mod payload;
 mod schedules;
@@ -47,9 +48,7 @@ pub use payload::{WebhookPayload, compute};
 pub use schedules::{
     CronCheck, CronLine, SCHEDULE_ANNOTATION, check_schedules, find_schedules, is_only_scheduled,
 };
-pub use unmatched_patterns::{
-    PatternCheck, UnmatchedPattern, find_invalid_path_filter, has_path_filters,
-};
+pub use unmatched_patterns::{PatternCheck, find_invalid_path_filter, has_path_filters};
 pub use values::{PlaceholderValues, UnsafeValue, check_value};
 
 pub use crate::checkout::{MergeTarget, requests_merge};

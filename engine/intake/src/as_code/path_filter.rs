@@ -135,15 +135,28 @@ impl PathPattern {
         literal.map_or(Ok(false), |literal| literal.matches_any(std::iter::once(path), meter))
     }
 
-    /// Returns whether the pattern matches one of the paths. A leading `!` is ignored.
-    pub fn names_any(&self, paths: &[&str], meter: &Meter) -> Result<bool, LimitExceeded> {
+    /// Returns whether the pattern matches one of the sorted paths that `counts`. A leading `!` is ignored.
+    pub fn names_any(
+        &self,
+        paths: &[&str],
+        counts: &dyn Fn(&str) -> Result<bool, LimitExceeded>,
+        meter: &Meter,
+    ) -> Result<bool, LimitExceeded> {
         for pattern in std::iter::once(&self.meant).chain(&self.literal) {
-            if pattern.matches_any(paths.iter().copied(), meter)? {
-                return Ok(true);
+            for path in select_by_prefix(paths, pattern.prefix()) {
+                if pattern.matches_any(std::iter::once(*path), meter)? && counts(path)? {
+                    return Ok(true);
+                }
             }
         }
         Ok(false)
     }
+}
+
+/// Returns those of the sorted paths that begin with a text.
+pub(super) fn select_by_prefix<'a, 'p>(paths: &'a [&'p str], prefix: &str) -> &'a [&'p str] {
+    let (_, rest) = paths.split_at(paths.partition_point(|path| *path < prefix));
+    rest.split_at(rest.partition_point(|path| path.starts_with(prefix))).0
 }
 
 /// Returns a path that a pattern without classes and alternatives matches.

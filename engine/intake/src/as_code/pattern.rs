@@ -168,6 +168,11 @@ impl AnnotationPattern {
         Ok(false)
     }
 
+    /// Returns the text with which each match begins.
+    pub(super) fn prefix(&self) -> &str {
+        &self.prefix
+    }
+
     /// Compares a text with the fixed beginning and end of the pattern.
     fn may_match(&self, text: &str, meter: &Meter) -> Result<bool, LimitExceeded> {
         meter

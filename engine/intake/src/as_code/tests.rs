@@ -129,18 +129,74 @@ fn patterns_that_match_no_file_are_found() {
     let mut check = PatternCheck::new(&["README.md", "api/test.sh"]);
     let mut find = |pairs: &[(&str, &str)]| {
         let found = check.find_unmatched(&annotations(pairs)).into_iter();
-        let pattern = |message: &str| message.split('"').nth(1).unwrap().to_owned();
-        Vec::from_iter(found.map(|found| (pattern(&found.warning.message), found.may_skip_run)))
+        Vec::from_iter(found.map(|warning| warning.message.split('"').nth(1).unwrap().to_owned()))
     };
     let lists = [
         ("on-path-change", "[api/, apy/**, **/*.md, !api/*.sh]"),
         ("on-path-change-ignore", "[docs, README.md]"),
     ];
-    assert_eq!(find(&lists), [("apy/**".to_owned(), true), ("docs".to_owned(), false)]);
+    assert_eq!(find(&lists), ["apy/**", "docs"]);
     // The expression replaces the lists. Only complete literals outside of comments are patterns.
     let expression = "// 'old'.pathChanged()\n'api'.pathChanged() || \"web/**\" .pathChanged() \
         || ('a' + 'pi').pathChanged() || '''api'''.pathChanged() || event_title == 'it\\'s'";
-    assert_eq!(find(&[lists[0], ("on-cel-expression", expression)]), [("web/**".to_owned(), true)]);
+    assert_eq!(find(&[lists[0], ("on-cel-expression", expression)]), ["web/**"]);
+}
+
+#[test]
+fn a_filter_cannot_skip_a_run_after_one_of_its_directories_is_renamed() {
+    let before = ["README.md", "api/README.md", "api/main.go", "shared/prices.go"];
+    let after = ["README.md", "backend/README.md", "backend/main.go", "shared/prices.go"];
+    let in_list = ["api/**", "[shared, api]", "[{shared,api}/**]", "[api/*.{go,c}, !api/docs]"];
+    let in_expression = [
+        "'shared/**'.pathChanged() || 'api/**'.pathChanged()",
+        "'api/main.go' in files.all",
+        "files.all.exists(x, x == 'api/main.go')",
+        "files.modified.exists(x, x in ['README.md', 'api/main.go'])",
+        "files.all.exists(x, x.startsWith('shared/') || x.startsWith('api/'))",
+        "files.all.exists(x, x.endsWith('api/main.go') && !x.contains('missing'))",
+        "files.all.filter(x, x.contains('api/')).size() > 0",
+        "files.all.exists(path, path.matches('^(shared/.*|api/[^/]*[.]go)$'))",
+        r"files.all.exists(path, path.matches('^shared/|^api/.*\\.(go|c)$'))",
+        r"files.all.exists(path, path.matches(r'^apix?/.*\.go$'))",
+    ];
+    let lists = in_list.map(|list| ("on-path-change", list));
+    for filter in lists.into_iter().chain(in_expression.map(|text| ("on-cel-expression", text))) {
+        let run = annotations(&[filter]);
+        assert_eq!(PatternCheck::new(&before).find_doubt(&run), None, "{filter:?}");
+        let doubt = PatternCheck::new(&after).find_doubt(&run).unwrap_or_default();
+        assert!(doubt.contains("api") && doubt.ends_with("matches no file"), "{filter:?}: {doubt}");
+    }
+
+    let code = annotations(&[("on-path-change", "api"), ("on-path-change-ignore", "*.md")]);
+    assert_eq!(PatternCheck::new(&before).find_doubt(&code), None);
+    assert!(PatternCheck::new(&["api/README.md", "backend/main.go"]).find_doubt(&code).is_some());
+}
+
+#[test]
+fn patterns_that_start_no_run_need_no_file() {
+    for filter in [
+        ("on-path-change-ignore", "docs"),
+        ("on-path-change", "[!docs]"),
+        ("on-cel-expression", "!'docs/**'.pathChanged()"),
+        ("on-cel-expression", "!files.all.exists(x, x.startsWith('docs/'))"),
+        ("on-cel-expression", "files.all.exists(x, !x.startsWith('docs/') && x != 'LICENSE')"),
+        ("on-cel-expression", "files.all.exists(x, x.startsWith('a' + 'pi')) && event in ['push']"),
+        ("on-cel-expression", "size(files.all) > 0 && event_title.startsWith('docs')"),
+    ] {
+        let doubt = PatternCheck::new(&["api/main.go"]).find_doubt(&annotations(&[filter]));
+        assert_eq!(doubt, None, "{filter:?}");
+    }
+}
+
+#[test]
+fn the_filters_of_a_large_monorepo_stay_within_the_limit() {
+    let path = |number: usize| format!("services/s{}/src/module/file{number}.go", number % 500);
+    let paths: Vec<String> = (0..100_000).map(path).collect();
+    let mut check = PatternCheck::new(&Vec::from_iter(paths.iter().map(String::as_str)));
+    for service in 0..500 {
+        let run = annotations(&[("on-path-change", &format!("[services/s{service}, **/*.go]"))]);
+        assert_eq!(check.find_doubt(&run), None);
+    }
 }
 
 #[test]

@@ -25,6 +25,7 @@ fn a_script_that_merges_on_green_merges_exactly_the_passing_pull_requests() {
         let script = "'sleep 1; case {{ source_branch }} in bad-*) exit 1; esac'";
         let run = empty_run(&format!("s{service}"), &triggers).replace("'true'", script);
         company.write(&format!(".tekton/s{service}.yaml"), &run);
+        company.write(&format!("s{service}/code"), "code");
     }
     let base = company.push("ann", "acme/app", "main");
     let scopes = ["write:repository", "read:organization"];

@@ -8,8 +8,8 @@ use crate::repositories::git_commands::run_required;
 impl Checkout {
     /// Returns the paths of all files and submodules, separated by NUL characters.
     ///
-    /// The list only serves warnings, so it does not count towards [`Checkout::listed_bytes`], whose
-    /// limit fails commits.
+    /// Without the list, more runs start. It therefore does not count towards
+    /// [`Checkout::listed_bytes`], whose limit fails commits.
     pub async fn list_all_paths(&self) -> Result<String, StepError> {
         // With `-t`, the limit for the output also ends a walk through endless empty directories.
         let list = ["ls-tree", "-r", "-t", "-z", &self.commit];

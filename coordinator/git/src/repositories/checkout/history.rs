@@ -93,7 +93,7 @@ impl Checkout {
     }
 
     /// Returns `false` if the server does not have the commit anymore, for example after a force push.
-    async fn fetch_previous_commit(&self, commit: &str) -> Result<bool, StepError> {
+    pub async fn fetch_previous_commit(&self, commit: &str) -> Result<bool, StepError> {
         let args = fetch("--depth=1", ORIGIN, &[commit]);
         let output = run_git(&self.git, self.dir.path(), &args, "").await?;
         if output.status.success() {
