@@ -41,6 +41,7 @@ fn each_kind_of_event_leads_to_the_true_status() {
     the_main_branch_fails_until_its_files_are_valid(&world, &repository);
     a_deleted_base_selects_the_checks_again(&world);
     no_trigger_hides_a_check_from_the_summary(&world);
+    a_broken_directory_stays_red_until_it_passes(&world);
     polling_finds_a_pull_request_without_a_webhook(&world, &ci);
 }
 
@@ -171,6 +172,34 @@ fn no_trigger_hides_a_check_from_the_summary(world: &World) {
     );
     repository.requested(4, "synchronize");
     repository.until_failed(&commit, "already starts a PipelineRun named copy");
+}
+
+fn a_broken_directory_stays_red_until_it_passes(world: &World) {
+    let script = format!("curl --fail --silent --noproxy '*' {}/api-service", world.forge.url);
+    let api = pipeline("api", "event == 'push' && 'api/**'.pathChanged()", &script);
+    let lint = pipeline("lint", "event == 'pull_request' && 'web/**'.pathChanged()", "true");
+    let files = [(".tekton/api.yaml", &*api), (".tekton/lint.yaml", &lint), ("web/a", "1")];
+    let repository = world.repository("carry", &["--forge", "github", "--poll", "0"], &files);
+    let mut head = ZERO.to_owned();
+    let mut push = |path: &str, message: &str, started: &[&str]| {
+        let commit = repository.commit("topic-6", &[(path, message)], message);
+        let pushed = repository.tells("push", &repository.push("topic-6", &head, &commit));
+        assert_eq!(names(&pushed), started, "{pushed:#}");
+        repository.requested(6, "synchronize");
+        head.clone_from(&commit);
+        commit
+    };
+    push("api/a", "Break it", &["api"]);
+    let commit = push("README.md", "Explain it", &[]);
+    repository.until_failed(&commit, "api (branch topic-6) has failed");
+
+    let commit = push("README.md", "Reword it [skip ci]", &[]);
+    repository.said(6, "MEMBER", "/test", "created");
+    repository.until_failed(&commit, "api (branch topic-6) has failed");
+
+    world.knows("/api-service", "available");
+    repository.said(6, "MEMBER", "/retest", "created");
+    wait_for(&repository, &commit, "all checks", "success");
 }
 
 fn a_deleted_base_selects_the_checks_again(world: &World) {

@@ -79,17 +79,27 @@ impl ModelForge {
     /// Returns the PipelineRuns that match an event, with `false` for those that are skipped.
     pub fn select(&self, event: &Event) -> Vec<(&'static str, bool)> {
         let matches = |trigger: Trigger| match trigger {
-            _ if event.number.is_none() => trigger == Trigger::Push,
+            Trigger::Push => event.number.is_none(),
+            _ if !event.is_proposal() => false,
             Trigger::Label => !event.labels.is_empty(),
             _ if event.adds_label() => false,
-            Trigger::Push | Trigger::ChangedApi(_) => false,
-            Trigger::Request(target) | Trigger::SkippedFor(target) => target == event.target_branch,
+            Trigger::ChangedApi(_) => false,
+            Trigger::Request(target) | Trigger::SkippedFor(target) => {
+                Some(target) == event.merge_target()
+            }
             Trigger::Ready => !event.is_draft,
         };
         let matching = self.commits[&event.commit].iter().filter(|(_, trigger)| matches(*trigger));
-        matching
-            .map(|(name, trigger)| (*name, !matches!(trigger, Trigger::SkippedFor(_))))
-            .collect()
+        let mut selected = BTreeMap::<&'static str, bool>::new();
+        for (name, trigger) in matching {
+            *selected.entry(*name).or_default() |= !matches!(trigger, Trigger::SkippedFor(_));
+        }
+        let mut selected = Vec::from_iter(selected);
+        // Runs start in the order of the files.
+        selected.sort_by_key(|(name, _)| {
+            self.commits[&event.commit].iter().position(|(other, _)| other == name)
+        });
+        selected
     }
 
     /// Returns the version of the directory `api` in a commit.
@@ -102,10 +112,10 @@ impl ModelForge {
 
     /// Returns the name of the summary that an event's target requires.
     pub fn summary_for(&self, event: &Event) -> String {
-        let target = &*event.target_branch;
+        let Some(target) = event.merge_target() else { return SUMMARY.to_owned() };
         let is_common = target == "main" && !self.has_named_main_rule
             || target == "release" && self.has_old_rule;
-        if is_common || event.number.is_none() || self.kind == Some(Forge::GitLab) {
+        if is_common || self.kind == Some(Forge::GitLab) {
             return SUMMARY.to_owned();
         }
         format!("{SUMMARY} ({target})")
@@ -113,7 +123,9 @@ impl ModelForge {
 
     /// Returns whether the target of a pull request requires the summary on which the main branch relies.
     pub fn shares_summary_with_main(&self, event: &Event) -> bool {
-        event.other_target().is_some()
+        self.kind != Some(Forge::GitLab)
+            && event.merge_target() != Some("main")
+            && event.is_proposal()
             && self.summary_for(event) == SUMMARY
             && !self.has_named_main_rule
     }
@@ -183,6 +195,29 @@ impl ModelForge {
             event.mark_as_label();
         }
         self.webhooks.push((event, self.time));
+    }
+
+    /// Puts a pull request on top of the one whose branch is its base. A stack has one target.
+    pub fn stack(&mut self, upper: usize) -> Option<()> {
+        let base = &self.requests[upper].event.target_branch;
+        let (_, lower) =
+            self.open_requests().find(|(_, lower)| lower.event.source_branch == *base)?;
+        let target = lower.event.target_branch.clone();
+        self.change(upper, |request| request.event.target_branch = target);
+        Some(())
+    }
+
+    /// Creates the group of a merge queue for a pull request. `commit` is the result of the merge.
+    pub fn enqueue(&mut self, index: usize, prefix: &str, commit: &str) {
+        let target = &self.requests[index].event.target_branch;
+        self.push(&format!("{prefix}/{target}/pr-{index}-{commit}"), Some(commit));
+    }
+
+    /// Returns the pushes that have created the current groups of all merge queues.
+    pub fn list_groups(&self) -> Vec<Event> {
+        let mut pushes = compare_refs(&BTreeMap::new(), &self.branches);
+        pushes.retain(Event::is_proposal);
+        pushes
     }
 
     /// Comments `/test` on a pull request, followed by `name`.

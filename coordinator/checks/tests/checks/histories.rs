@@ -10,10 +10,13 @@ use crate::forge::Trigger;
 use crate::leader::{Bug, Cluster, Task, World, complete};
 
 const TIME_LIMIT: Duration = Duration::from_secs(30);
+/// The number of choices in [`World::act_as_user`]. The seed of a history selects one that it prefers.
+const ACTIONS: u64 = 21;
 const MAX_STEPS: u64 = 120;
 const TOPICS: [&str; 3] = ["a", "b", "c"];
 /// Pull requests to the last target are stacked on that of this topic.
 const TARGETS: [&str; 3] = ["main", "release", "a"];
+const QUEUE_PREFIXES: [&str; 2] = ["gh-readonly-queue", "gitea-merge-queue"];
 
 impl World {
     fn random_commit(&mut self, branch: &str) -> String {
@@ -33,6 +36,9 @@ impl World {
                 _ => pipelines.push((name, Trigger::Request(target))),
             }
         }
+        if self.random.below(5) == 0 {
+            pipelines = vec![("test", Trigger::Push), ("docs", Trigger::Request("pages"))];
+        }
         let of_parent = self.forge.branches.get(branch).and_then(|head| self.forge.api_of(head));
         let unchanged = of_parent.filter(|_| self.random.below(2) == 0);
         pipelines.push(("api", Trigger::ChangedApi(unchanged.unwrap_or(self.forge.commits.len()))));
@@ -40,12 +46,13 @@ impl World {
     }
 
     /// Lets a user change the repository. Returns `None` if the chosen change is not possible.
-    fn act_as_user(&mut self) -> Option<()> {
+    fn act_as_user(&mut self, seed: u64) -> Option<()> {
         let topic = self.random.pick(TOPICS)?;
         let target = self.random.pick(TARGETS)?;
         let open = self.random.pick(self.forge.open_requests()).map(|(index, _)| index);
         let sent = self.forge.webhooks.len();
-        match self.random.below(17) {
+        let any = self.random.below(ACTIONS as usize) as u64;
+        match self.random.pick([any, any, seed % ACTIONS])? {
             0 | 1 => {
                 let commit = self.random_commit(topic);
                 self.forge.push(topic, Some(&commit));
@@ -55,7 +62,8 @@ impl World {
                 self.forge.push(topic, Some(&commit));
             }
             4..=6 => {
-                let branch = self.random.pick(self.forge.branches.keys())?.clone();
+                let branches = self.forge.branches.keys().filter(|name| !name.contains('/'));
+                let branch = self.random.pick(branches)?.clone();
                 self.forge.open(&branch, target, self.random.below(4) == 0);
             }
             7..=9 => self
@@ -67,10 +75,19 @@ impl World {
                 let index = self.random.pick(0..self.forge.requests.len())?;
                 self.forge.change(index, |request| request.is_open = !request.is_open);
             }
-            14 => self.forge.comment(open?, self.random.pick(["", "test", "docs", "build"])?),
+            14 | 19 => self.forge.comment(open?, self.random.pick(["", "test", "docs"])?),
             15 => {
                 let commit = self.random_commit("main");
                 self.forge.push("main", Some(&commit));
+            }
+            16 => self.forge.stack(open?)?,
+            17 if self.forge.kind != Some(Forge::GitLab) => {
+                let (index, commit) = (open?, self.random_commit(topic));
+                self.forge.enqueue(index, self.random.pick(QUEUE_PREFIXES)?, &commit);
+            }
+            17 | 18 => {
+                let group = self.random.pick(self.forge.list_groups())?;
+                self.forge.push(&group.target_branch, None);
             }
             _ => self.forge.push(topic, None),
         }
@@ -111,6 +128,16 @@ impl World {
         self.runs[latest].state.is_final().then(|| self.rerun(latest))
     }
 
+    /// Moves the target of a green merge group to its commit.
+    fn merge_green_group(&mut self) -> Option<()> {
+        let mut groups = self.forge.list_groups().into_iter();
+        let group = groups.find(|group| self.forge.is_mergeable(group))?;
+        self.note("merged", &group);
+        self.forge.push(group.merge_target()?, Some(&group.commit));
+        self.forge.push(&group.target_branch, None);
+        Some(())
+    }
+
     /// Merges a green pull request, in half of the cases by a fast-forward. Those with odd numbers have no automatic merge, and stay open.
     fn merge_on_green(&mut self) -> Option<()> {
         let (index, request) = self.forge.open_requests().find(|(index, request)| {
@@ -141,7 +168,7 @@ fn play(seed: u64, bug: Option<Bug>) -> Option<String> {
     world().forge.push("a", Some(&first));
     if seed % 4 < 2 {
         for _ in 0..6 {
-            world().act_as_user();
+            world().act_as_user(seed);
         }
         world().log.push("the repository is connected".to_owned());
         cluster.connect();
@@ -155,7 +182,7 @@ fn play(seed: u64, bug: Option<Bug>) -> Option<String> {
     for _ in 0..20 + seed % (MAX_STEPS - 19) {
         let choice = world().random.below(40);
         match choice {
-            0..=7 => _ = world().act_as_user(),
+            0..=7 => _ = world().act_as_user(seed),
             8..=20 => _ = world().deliver_webhook(),
             21..=35 => _ = world().end_any_run(),
             36 | 37 => _ = world().rerun_any_run(),
@@ -178,6 +205,7 @@ fn play(seed: u64, bug: Option<Bug>) -> Option<String> {
         let violation = world().violation.take();
         world().violation = violation.or(borrowed);
         world().merge_on_green();
+        world().merge_green_group();
         if world().violation.is_some() {
             break;
         }
@@ -219,19 +247,24 @@ fn no_history_makes_a_failing_commit_mergeable_or_leaves_a_wrong_status() {
 
 #[test]
 fn the_histories_find_deliberate_bugs() {
-    for bug in [
-        Bug::IgnoresWaitingDeliveries,
-        Bug::TrustsLateWebhooks,
-        Bug::SendsEachStatusOnce,
-        Bug::ForgetsReruns,
-        Bug::SharesSummaryBetweenTargets,
-        Bug::TrustsPreviousCommitOfWebhook,
-        Bug::LendsSummaryOfMainBranch,
-        Bug::CountsRequestedRuns,
-        Bug::ForgetsFilteredFailures,
+    // Some bugs need the rules or the preferred action of certain seeds. A rare one begins at a known seed.
+    let mut missed = Vec::new();
+    for (bug, first, step) in [
+        (Bug::IgnoresWaitingDeliveries, 0, 1),
+        (Bug::TrustsLateWebhooks, 11_769, ACTIONS),
+        (Bug::SendsEachStatusOnce, 0, 1),
+        (Bug::ForgetsReruns, 0, 1),
+        (Bug::SharesSummaryBetweenTargets, 0, 1),
+        (Bug::TrustsPreviousCommitOfWebhook, 15, ACTIONS),
+        (Bug::LendsSummaryOfMainBranch, 5, 30),
+        (Bug::CountsRequestedRuns, 14, ACTIONS),
+        (Bug::ForgetsFilteredFailures, 0, 1),
+        (Bug::TakesEachQueueForMain, 17, ACTIONS),
     ] {
-        let found = (0..2_000).find_map(|seed| play(seed, Some(bug)));
-        let found = found.unwrap_or_else(|| panic!("{bug:?} was not found"));
-        println!("{bug:?}: {}", found.lines().last().unwrap());
+        match (0..2_000).find_map(|index| play(first + index * step, Some(bug))) {
+            Some(found) => println!("{bug:?}: {}", found.lines().last().unwrap()),
+            None => missed.push(bug),
+        }
     }
+    assert!(missed.is_empty(), "{missed:?} were not found");
 }

@@ -62,13 +62,12 @@ impl World {
             let has_passed = |pipeline: &str| {
                 self.runs.iter().any(|run| {
                     (&*run.pipeline, run.state) == (pipeline, CommitState::Succeeded)
-                        && run.event.number.is_some()
-                        && (&run.event.commit, &run.event.target_branch)
-                            == (&event.commit, &event.target_branch)
+                        && run.event.commit == event.commit
+                        && run.event.merge_target() == event.merge_target()
                 })
             };
             let is_missing = |(pipeline, trigger): &(&str, Trigger)| {
-                matches!(trigger, Trigger::Request(target) if *target == event.target_branch)
+                matches!(trigger, Trigger::Request(target) if Some(*target) == event.merge_target())
                     && !has_passed(pipeline)
             };
             is_green && forge.commits[&event.commit].iter().any(is_missing)
@@ -76,11 +75,12 @@ impl World {
         // These rules cannot tell the targets apart.
         let is_ambiguous = |event: &Event| {
             forge.kind == Some(Forge::GitLab)
-                || forge.has_old_rule && event.target_branch == "release"
+                || forge.has_old_rule && event.merge_target() == Some("release")
         };
-        let mut requests = forge.open_requests().map(|(index, request)| (index, &request.event));
-        let (index, _) = requests.find(|(_, event)| !is_ambiguous(event) && is_borrowed(event))?;
-        Some(format!("pull request {index} has a summary that was not earned for its target"))
+        let requests = forge.open_requests().map(|(_, request)| request.event.clone());
+        let mut proposals = requests.chain(forge.list_groups());
+        let event = proposals.find(|event| !is_ambiguous(event) && is_borrowed(event))?;
+        Some(format!("{} has a summary that was not earned for its target", event.what()))
     }
 
     /// Checks that a run which a comment has started does not stand for a missing trigger.
@@ -88,6 +88,9 @@ impl World {
         let forge = &self.forge;
         let is_unearned = |event: &Event| {
             let name = forge.summary_for(event);
+            // The triggers for pushes also match a merge group.
+            let is_of_group =
+                |run: &Run| run.event.commit == event.commit && run.event.merge_group().is_some();
             let may_match = |(_, trigger): &(&str, Trigger)| match *trigger {
                 Trigger::Request(target) | Trigger::SkippedFor(target) => {
                     forge.summary_for(&Event { target_branch: target.to_owned(), ..event.clone() })
@@ -100,6 +103,7 @@ impl World {
             forge.statuses_of(event).get(&name) == Some(&CommitState::Succeeded)
                 && !forge.main_commits.contains(&event.commit)
                 && !forge.commits[&event.commit].iter().any(may_match)
+                && !self.runs.iter().any(is_of_group)
         };
         let (index, _) = forge.open_requests().find(|(_, request)| is_unearned(&request.event))?;
         Some(format!("pull request {index} is green, although no trigger matches it"))
@@ -185,7 +189,7 @@ impl World {
                     return wrong(name);
                 }
             }
-            let has_summary = event.number.is_some() || event.target_branch == "main";
+            let has_summary = event.is_proposal() || event.target_branch == "main";
             let has_draft =
                 requests.iter().any(|request| request.commit == event.commit && request.is_draft);
             let is_carried_failure = |run: &Run| {

@@ -26,6 +26,7 @@ pub enum Bug {
     LendsSummaryOfMainBranch,
     CountsRequestedRuns,
     ForgetsFilteredFailures,
+    TakesEachQueueForMain,
 }
 
 #[derive(Clone, Debug)]
@@ -345,6 +346,10 @@ impl Cluster {
             Some(head) if head == event.commit => CommitAge::Latest,
             head => CommitAge::ReplacedBy(head.unwrap_or_default()),
         };
+        if event.merge_group().is_some() {
+            let has_bug = self.world.borrow().bug == Some(Bug::TakesEachQueueForMain);
+            event.main_branch = if has_bug { "" } else { "main" }.to_owned();
+        }
         let mut selection = Selection::begin(self, &delivery.id, &mut event, age).await?;
         let is_on_main = event.number.is_none() && event.target_branch == "main"
             || head_of("main").as_ref() == Some(&event.commit);
@@ -420,7 +425,7 @@ impl Cluster {
         let World { forge, bug, .. } = &*self.world.borrow();
         let processed =
             event.processed.as_ref().filter(|_| *bug != Some(Bug::TrustsPreviousCommitOfWebhook));
-        event.number.is_none()
+        !event.is_proposal()
             && forge.api_of(&event.commit).is_some()
             && forge.api_of(&event.commit) != forge.api_of(processed.unwrap_or(&event.before))
     }

@@ -211,6 +211,31 @@ fn a_filtered_check_follows_its_branch_until_it_has_passed() {
 }
 
 #[test]
+fn a_merge_group_gets_the_checks_and_the_summary_of_its_queue() {
+    for (target, summary) in [("main", "all checks"), ("release", "all checks (release)")] {
+        let mut story = Story::new(&[("ci", SkippedFor(target))]);
+        story.act(|forge| forge.open("topic", target, false));
+        story.commit = story.cluster.world.borrow_mut().forge.commit(&[("ci", Request(target))]);
+        story.act(|forge| forge.enqueue(0, "gitea-merge-queue", &story.commit));
+        story.end(0, Failed);
+        story.shows(&format!("{summary}: Failed, ci: Failed"));
+    }
+}
+
+#[test]
+fn a_pull_request_that_joins_a_stack_needs_the_checks_of_its_base() {
+    let story = Story::new(&[("ci", SkippedFor("lower")), ("ci", Request("main"))]);
+    story.act(|forge| {
+        let commit = forge.commit(&[]);
+        forge.push("lower", Some(&commit));
+        forge.open("lower", "main", false);
+        forge.open("topic", "lower", false);
+    });
+    story.act(|forge| forge.stack(1));
+    story.shows("all checks: Running, all checks (lower): Succeeded, ci: Running");
+}
+
+#[test]
 fn a_failure_outlasts_a_push_with_skip_ci() {
     let mut story = Story::new(&[("api", ChangedApi(1))]);
     story.end(0, Failed);
