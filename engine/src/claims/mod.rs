@@ -273,13 +273,13 @@ impl Claim {
         self.history.is_some()
     }
 
-    /// Names the files of caches for which the claim of an ended run has only one task's change.
+    /// Names the files of caches that the claim of an ended run lacks because of conflicts.
     pub fn final_note_about_caches(&self) -> Option<String> {
         let MergeOutcome::Merged(files) = self.history.as_ref()?.final_outcome()? else {
             return None;
         };
         Some(format!(
-            "the final files keep only one change of some cached files, because {}",
+            "the final files lack some cached files, because {}",
             files.cache_conflicts.as_ref()?
         ))
     }

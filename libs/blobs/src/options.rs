@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use crate::{Error, Filter, Ignore, MetaEditor, Result};
+use crate::{AccessGrant, Error, Filter, Ignore, MetaEditor, Result};
 
 /// Maximum depth of a directory tree. The depth is limited because each level holds a file
 /// descriptor open.
@@ -33,6 +33,8 @@ pub struct Options {
     pub filter: Filter,
     /// Changes the attributes that a save records.
     pub meta_editor: MetaEditor,
+    /// The changes that [`save_layer`](crate::save_layer) does not attribute to the steps.
+    pub grants: Vec<AccessGrant>,
     /// Whether to allow saving a directory that an interrupted restore left incomplete. If `false`,
     /// saving such a directory fails.
     pub unfinished: bool,
@@ -99,6 +101,7 @@ impl Default for Options {
             ignore: Ignore::default(),
             filter: Filter::default(),
             meta_editor: MetaEditor::default(),
+            grants: Vec::new(),
             unfinished: false,
             refuses_links: false,
             max_bytes: u64::MAX,

@@ -4,7 +4,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use tenon_blobs::{
-    Ignore, LocalStore, MergedSnapshot, Options, SnapshotId, merge, restore, save, save_layer,
+    AccessGrant, Ignore, LocalStore, MergedSnapshot, Options, SnapshotId, merge, restore, save,
+    save_layer,
 };
 
 use crate::common::{assert_same, list_tree, noise, write};
@@ -72,6 +73,11 @@ impl Project {
         shell(&self.restore_all(), script)
     }
 
+    fn cache_conflicts(&self) -> Vec<PathBuf> {
+        let conflicts = self.merge_all().conflicts.into_iter().filter(|found| found.is_in_cache);
+        conflicts.map(|found| found.path).collect()
+    }
+
     fn conflicts(&self) -> Vec<String> {
         let conflicts = self.merge_all().conflicts.into_iter().filter(|found| !found.is_in_cache);
         conflicts.map(|found| format!("{} {:?}", found.path.display(), found.layers)).collect()
@@ -119,7 +125,10 @@ fn the_same_change_is_no_conflict_even_in_another_chunk() {
 fn different_changes_of_one_path_are_conflicts() {
     for (first, second, path) in [
         ("echo a >>dir/log", "echo b >>dir/log", "dir/log"),
+        ("echo a >>dir/log", "echo a >>dir/log", "dir/log"),
         ("echo a >new", "echo b >new", "new"),
+        ("touch new; chmod +x new", "touch new", "new"),
+        ("chmod 700 dir", "chmod 750 dir", "dir"),
         ("echo a >dir/log", "rm dir/log", "dir/log"),
         ("rm -r dir", "echo b >dir/new", "dir/new"),
         ("echo a >dir/log", "rm -r dir; touch dir", "dir/log"),
@@ -156,12 +165,153 @@ fn tasks_with_overlapping_dependencies_can_overwrite_what_they_have_seen() {
 }
 
 #[test]
-fn caches_keep_the_last_version_of_files_that_differ() {
-    let mut project = Project::new("mkdir target; touch target/CACHEDIR.TAG");
-    project.task(&[], "mkdir __pycache__; echo a | tee target/.info target/app __pycache__/x");
-    project.task(&[], "mkdir __pycache__; echo b | tee target/.info target/test __pycache__/x");
-    assert_eq!(project.merge_all().conflicts.len(), 2);
-    assert_eq!(project.read("echo $(cat target/app target/test target/.info __*/x)"), "a b b b");
+fn equal_appends_conflict_in_empty_and_large_files_but_not_in_the_configuration_of_git() {
+    let mut project = Project::new("git init -q; : >empty; seq 100000 >large");
+    for _ in 0..2 {
+        project.task(&[], "echo failed | tee -a empty large new; git config user.name ci");
+    }
+    assert_eq!(project.conflicts(), ["empty [0, 1]", "large [0, 1]"]);
+}
+
+#[test]
+fn new_directories_and_equal_new_files_are_merged_despite_other_umasks() {
+    let mut project = Project::new("true");
+    project.task(&[], "mkdir -p reports; touch reports/a reports/.keep");
+    project
+        .task(&[], "umask 002; mkdir -p reports; chmod g+s reports; touch reports/b reports/.keep");
+    project.task(&[], "umask 077; mkdir -p reports; touch reports/c");
+    assert_eq!(
+        project.read("stat -c %a reports reports/.keep reports/* | xargs"),
+        "2775 664 644 664 600"
+    );
+}
+
+#[test]
+fn the_modes_that_give_steps_access_are_no_changes() {
+    let mut project = Project::new("mkdir bin; touch bin/wrapper bin/tool key notes");
+    project.task(&[], "chmod +x bin/tool; chmod 700 bin");
+    project.options.grants =
+        vec![AccessGrant { file_mode: 0o660, directory_mode: 0o2770, ..AccessGrant::default() }];
+    let grant = "chmod -R g+w .; chmod g+s . bin";
+    project.task(&[], &format!("{grant}; chmod +x bin/wrapper bin/tool; chmod 600 key"));
+    project.task(&[], grant);
+    let modes = project.read("stat -c %a bin bin/tool bin/wrapper key notes | xargs");
+    assert_eq!(modes, "700 755 775 600 644");
+    assert_eq!(project.merge(&[2]).id, project.merge(&[]).id);
+}
+
+#[test]
+fn holes_are_no_changes() {
+    let mut project = Project::new("truncate -s 1M disk; echo end >>disk");
+    let sparse = "truncate -s 1M new other; echo end | tee -a new other";
+    project.task(&[], &format!("echo edited >disk; {sparse}"));
+    project.task(&[], "cp --sparse=never disk new; cp --sparse=never new disk");
+    assert_eq!(project.read("cat disk; tail -c 4 new"), "edited\nend");
+    project.task(&[], "(echo 1; head -c 1048574 /dev/zero; echo end) >other");
+    assert_eq!(project.conflicts(), ["other [0, 2]"]);
+}
+
+#[test]
+fn a_new_hard_link_is_no_change_of_its_source() {
+    let mut project =
+        Project::new("mkdir src a b; echo old | tee src/version src/lib a/f; ln a/f b/f");
+    project.task(&[], "mkdir dist; cp -al src dist/; rm -r a");
+    project.task(&[], "echo new >next; mv next src/version; ln src/lib lib; rm -r b");
+    let script = "echo * $(cat src/version dist/src/version) $(stat -c %h src/lib src/version)";
+    assert_eq!(project.read(script), "dist lib src new old 3 1");
+}
+
+#[test]
+fn a_step_can_use_the_name_of_the_marker_of_restores() {
+    let mut project = Project::new("true");
+    project.task(&[], "echo a >.tenon-restore-unfinished");
+    project.task(&[0], "echo b >>.tenon-restore-unfinished");
+    assert_eq!(project.read("ls -A; cat .tenon*"), ".tenon-restore-unfinished\na\nb");
+}
+
+/// Returns a script that writes a text to files, and creates their directories.
+fn write_all(text: &str, paths: &str) -> String {
+    format!("for f in {paths}; do mkdir -p $(dirname $f); echo {text} >$f; done")
+}
+
+const LIST_FILES: &str = "find . -type f | cut -c 3- | LC_ALL=C sort | xargs";
+
+#[test]
+fn a_conflict_in_a_cache_discards_the_files_that_belong_together() {
+    let mut project = Project::new(&write_all(
+        "0",
+        "node_modules/.vite/old node_modules/vitest/index.js tagged/CACHEDIR.TAG .cache/other/old",
+    ));
+    let shared = "node_modules/.vite/results.json tagged/v/state .cache/tool/index __pycache__/x \
+                  .yarn/install-state.gz app.tsbuildinfo node_modules/.vitest-cache/metadata.json";
+    project.task(&[], &write_all("a", &format!("{shared} .cache/tool/a __pycache__/a")));
+    project.task(&[], &write_all("b", &format!("{shared} tagged/b")));
+    assert_eq!(project.cache_conflicts().len(), 7);
+    assert_eq!(
+        project.read(LIST_FILES),
+        ".cache/other/old __pycache__/a node_modules/vitest/index.js"
+    );
+}
+
+#[test]
+fn a_discarded_cache_does_not_return_after_a_later_task_has_created_it_again() {
+    let mut project = Project::new(&write_all("0", ".cache/tool/old"));
+    project.task(&[], &write_all("a", ".cache/tool/index .cache/tool/a"));
+    project.task(&[], &write_all("b", ".cache/tool/index .cache/tool/b"));
+    project.task(&[0, 1], &write_all("c", ".cache/tool/index .cache/tool/c"));
+    assert_eq!(project.read(LIST_FILES), ".cache/tool/c .cache/tool/index");
+    project.task(&[0], &write_all("d", ".cache/tool/d"));
+    assert_eq!(project.read(LIST_FILES), "");
+}
+
+#[test]
+fn the_programs_of_cargo_stay_unless_they_conflict() {
+    let mut project = Project::new(&write_all("0", "target/CACHEDIR.TAG target/debug/stale"));
+    let shared = "target/.rustc_info.json target/debug/both target/debug/build/sys-1/out/gen.rs";
+    let first =
+        format!("{shared} target/debug/app target/debug/build/sys-1/output target/debug/stale");
+    project.task(&[], &write_all("a", &first));
+    project.task(&[], &format!("rm target/debug/stale; {}", write_all("b", shared)));
+    assert_eq!(project.read(LIST_FILES), "target/CACHEDIR.TAG target/debug/app");
+}
+
+#[test]
+fn reports_programs_and_environments_in_caches_are_not_discarded() {
+    let differ = |path: &str| (write_all("a", path), write_all("b", path), path.to_owned());
+    let clean = "rm -r target/debug".to_owned();
+    for (first, second, path) in [
+        differ("target/nextest/ci/junit.xml"),
+        differ("target/doc/index.html"),
+        differ(".cache/test-results.xml"),
+        differ(".venv/demo/version"),
+        (clean, write_all("b", "target/debug/app"), "target/debug/app".to_owned()),
+        (
+            write_all("a", ".venv/demo-2.dist-info/RECORD"),
+            write_all("b", ".venv/demo-3.dist-info/RECORD"),
+            ".venv/demo-3.dist-info".to_owned(),
+        ),
+    ] {
+        let files = "target/CACHEDIR.TAG target/debug/old .venv/CACHEDIR.TAG";
+        let mut project = Project::new(&write_all("0", files));
+        project.task(&[], &first);
+        project.task(&[], &second);
+        assert_eq!(project.conflicts(), [format!("{path} [0, 1]")]);
+    }
+}
+
+#[test]
+fn installing_the_same_packages_at_other_times_is_no_conflict() {
+    let mut project = Project::new("true");
+    for time in ["1", "2"] {
+        let record = format!("app-1.dist-info/uv_cache.json,{time}");
+        let scripts = [
+            write_all(time, ".venv/app-1.dist-info/uv_cache.json"),
+            write_all(&record, ".venv/app-1.dist-info/RECORD"),
+            write_all(&format!("prunedAt: {time}"), "node_modules/.modules.yaml"),
+        ];
+        project.task(&[], &scripts.join("; "));
+    }
+    assert_eq!(project.read(LIST_FILES), ".venv/app-1.dist-info/RECORD node_modules/.modules.yaml");
 }
 
 #[test]
@@ -174,19 +324,58 @@ fn a_tag_in_the_root_hides_no_conflict() {
 
 #[test]
 fn the_records_of_git_commands_are_no_conflict() {
-    let mut project = Project::new("mkdir -p .git/logs; echo 1 >.git/logs/HEAD");
-    project.task(&[], "echo a | tee -a .git/logs/HEAD .git/FETCH_HEAD .git/HEAD");
-    project.task(&[], "echo b | tee -a .git/logs/HEAD .git/FETCH_HEAD .git/HEAD");
-    assert_eq!(project.conflicts(), [".git/HEAD [0, 1]"]);
+    let mut project = Project::new("true");
+    let paths = ".git/logs/HEAD .git/FETCH_HEAD .git/modules/a/b/logs/refs/heads/main \
+                 .git/worktrees/a/ORIG_HEAD .git/refs/heads/logs/HEAD";
+    project.task(&[], &write_all("a", paths));
+    project.task(&[], &write_all("b", paths));
+    assert_eq!(project.conflicts(), [".git/refs/heads/logs/HEAD [0, 1]"]);
 }
 
 #[test]
-fn a_cache_is_older_than_the_edits_that_its_task_has_not_seen() {
-    let mut project = Project::new("mkdir target; touch target/CACHEDIR.TAG; echo 1 >source");
-    project.task(&[], "echo 2 >source; touch -d 2020-01-01 source");
-    project.task(&[], "cp source target/outdated; echo new >report; touch -d 2010-01-01 report");
-    project.task(&[0], "cp source target/current");
-    assert_eq!(project.read("find target -name '[a-s]*' -newer source"), "target/current");
+fn a_source_is_newer_than_the_outputs_that_were_built_without_it() {
+    for (source, output) in [
+        ("input", "new-output"),
+        ("main.c", "app"),
+        ("input", "dist/app.js"),
+        ("input", "target/cached"),
+        ("added.c", "main.o"),
+    ] {
+        let files = "input main.c app main.o dist/app.js target/cached target/CACHEDIR.TAG";
+        let mut project = Project::new(&write_all("0", files));
+        project.task(&[], &write_all("edited", source));
+        project.task(&[], &format!("echo built >{output}; touch -d '1 minute' {output}"));
+        assert_eq!(project.read(&format!("find {source} -newer {output}")), source);
+    }
+}
+
+#[test]
+fn times_stay_unless_an_independent_task_has_written_later() {
+    let mut project = Project::new("echo 0 | tee a.c b.c");
+    project.task(&[], "echo 1 >b.c; echo 1 >a.c; touch -d @100 b.c; touch -d @200 a.c");
+    project.task(&[0], "cp a.c app; touch -d @300 app");
+    project.task(&[], "touch -d @50 report");
+    assert_eq!(project.read("stat -c %Y b.c a.c app report | xargs"), "100 200 300 50");
+    project.task(&[], "touch -d @400 late");
+    assert_eq!(project.read("find a.c -newer b.c; stat -c %Y b.c app late"), "a.c\n401\n300\n400");
+}
+
+#[test]
+fn the_new_indexes_of_submodules_and_worktrees_are_compared_by_their_files() {
+    let git = "git -c user.name=t -c user.email=t@example.test -c protocol.file.allow=always";
+    let mut project = Project::new(&format!(
+        "git init -q lib; git init -q origin; cd lib; echo a >a; git add a; {git} commit -qm a; \
+         cd ../origin; {git} submodule -q add ../lib; {git} commit -qm a; cd ..; git clone -q origin app"
+    ));
+    for _ in 0..2 {
+        // Unlike the tasks of a run, these copies have different paths.
+        let script = format!(
+            "cd app; {git} submodule -q update --init; git worktree add -q --detach ../old; \
+             rm ../old/.git .git/worktrees/old/gitdir"
+        );
+        project.task(&[], &script);
+    }
+    assert_eq!(project.read("git -C app/lib ls-files"), "a");
 }
 
 #[test]

@@ -4,7 +4,7 @@
 pub(super) type Follows<'a> = &'a dyn Fn(usize, usize) -> bool;
 
 /// The values that no later layer has replaced, each with the index of its layer. There are several
-/// if independent layers have written the property.
+/// if independent layers have written the property. They are sorted by their layers.
 #[derive(Debug)]
 pub(super) struct Register<T>(Vec<(usize, T)>);
 
@@ -36,27 +36,15 @@ impl<T> Register<T> {
         self.0.iter_mut().map(|(layer, value)| (*layer, value))
     }
 
-    /// Removes all values but the last one. Returns a layer that disagrees, and the last layer.
-    pub fn keep_last(&mut self) -> Option<[usize; 2]>
-    where
-        T: PartialEq,
-    {
-        let (last, value) = self.0.pop()?;
-        let other = self.0.drain(..).find(|(_, other)| *other != value);
-        self.0.push((last, value));
-        other.map(|(other, _)| [other, last])
+    pub fn layers(&self) -> impl Iterator<Item = usize> {
+        self.0.iter().map(|(layer, _)| *layer)
     }
 
-    /// Returns the value on which all layers agree, or two layers that disagree.
-    pub fn resolve(self) -> Result<Option<T>, [usize; 2]>
-    where
-        T: PartialEq,
-    {
-        let mut values = self.0.into_iter();
-        let Some((layer, first)) = values.next() else { return Ok(None) };
-        match values.find(|(_, other)| *other != first) {
-            Some((other, _)) => Err([layer, other]),
-            None => Ok(Some(first)),
-        }
+    pub fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
 }

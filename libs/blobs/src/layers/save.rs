@@ -2,26 +2,32 @@
 //! result with the original snapshot, and store the files whose content differs.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 
 use tenon_confined::ConfinedDir;
 
-use super::Marks;
-use super::git_index::IndexComparison;
+use super::data::{Layout, StoredFile};
+use super::equivalence::MAX_PARSED_BYTES;
+use super::marks::{Flag, Marks};
 use super::tree::{Content, Entry, EntryBudget, TreePath, TreeReader, TreeWriter};
+use super::{git, grants};
 use crate::inventory::DiscardingStore;
 use crate::manifest::Meta;
+use crate::restore::ESCAPED_MARKER;
 use crate::{
-    ChunkId, ChunkStore, Description, EncodedChunk, Error, Filter, Options, Result, SaveResult,
-    SearchCost, SnapshotId, SnapshotIndex, save, sys,
+    ChunkId, ChunkStore, Description, EncodedChunk, Error, Filter, MARKER, Options, Result,
+    SaveResult, SearchCost, SnapshotId, SnapshotIndex, is_marked_unfinished, is_unfinished, save,
+    sys,
 };
 
 /// The entries of a layer by their paths.
 type Changes = BTreeMap<TreePath, (Entry, Marks)>;
 
 /// Saves the changes of a directory since the snapshot `start` was restored into it, or since it
-/// was empty. Changes of the paths in [`Options::ignore`] are left out.
+/// was empty. Changes of the paths in [`Options::ignore`] are left out, and so are
+/// [`Options::grants`]. An entry of the steps with the name [`MARKER`] is renamed in the directory.
 ///
 /// `previous` is the index of the directory. In the result, only the ID, the manifest and the sizes
 /// in bytes refer to the layer. The other values describe the whole directory.
@@ -29,7 +35,7 @@ type Changes = BTreeMap<TreePath, (Entry, Marks)>;
 /// # Errors
 ///
 /// As for [`save`]. An entry that cannot be read is an error too, unless it is in a directory with a
-/// file `CACHEDIR.TAG`.
+/// file `CACHEDIR.TAG` that is no Python environment.
 pub fn save_layer(
     dir: &Path,
     start: Option<SnapshotId>,
@@ -37,14 +43,18 @@ pub fn save_layer(
     previous: Option<&SnapshotIndex>,
     options: &Options,
 ) -> Result<SaveResult> {
+    let directory = &ConfinedDir::open(dir).map_err(Error::io("open", dir))?;
+    if is_unfinished(dir) && !is_marked_unfinished(dir) {
+        directory.rename(MARKER, ESCAPED_MARKER).map_err(Error::io("rename", &dir.join(MARKER)))?;
+    }
     let Some(start) = start else {
         let saved = save(dir, store, None, options)?;
-        return check_readable(dir, &saved).map(|()| saved);
+        return check_readable(directory, &saved).map(|()| saved);
     };
     // Hashing transfers nothing, so it must not count as progress.
     let hashing = Options { progress: Default::default(), ..options.clone() };
     let whole = save(dir, &DiscardingStore, previous, &hashing)?;
-    check_readable(dir, &whole)?;
+    check_readable(directory, &whole)?;
     let read_both = |budget| -> Result<_> {
         Ok((
             TreeReader::new(start, store, budget)?,
@@ -54,9 +64,8 @@ pub fn save_layer(
     let (links_budget, budget) = Default::default();
     let relinked =
         read_both(&links_budget).and_then(|(before, after)| find_relinked(before, after))?;
-    let directory = &ConfinedDir::open(dir).map_err(Error::io("open", dir))?;
-    let indexes = IndexComparison { directory, start, store };
-    let mut changes = compare(read_both(&budget)?, &relinked, &indexes, options)?;
+    let comparison = Comparison { directory, start, store, relinked, options };
+    let mut changes = compare(read_both(&budget)?, &comparison)?;
     store_content(dir, &mut changes, store, options)?;
     let layer = TreeWriter::write(|writer| {
         changes.into_values().try_for_each(|(mut entry, marks)| {
@@ -75,9 +84,11 @@ pub fn save_layer(
 }
 
 /// Fails if a save has skipped an entry that later tasks may need.
-fn check_readable(dir: &Path, saved: &SaveResult) -> Result<()> {
-    let confined = ConfinedDir::open(dir).map_err(Error::io("open", dir))?;
-    let is_cache = |directory: &Path| confined.metadata(directory.join("CACHEDIR.TAG")).is_ok();
+fn check_readable(confined: &ConfinedDir, saved: &SaveResult) -> Result<()> {
+    let is_cache = |directory: &Path| {
+        let contains = |name: &str| confined.metadata(directory.join(name)).is_ok();
+        contains("CACHEDIR.TAG") && !contains("pyvenv.cfg")
+    };
     match saved.unreadable.iter().find(|path| !path.ancestors().skip(1).any(is_cache)) {
         Some(path) => Err(Error::io("read", path)(rustix::io::Errno::ACCESS)),
         None => Ok(()),
@@ -87,10 +98,9 @@ fn check_readable(dir: &Path, saved: &SaveResult) -> Result<()> {
 /// Returns the entries that differ, with the directories that contain them.
 fn compare(
     (mut before, mut after): (TreeReader<'_>, TreeReader<'_>),
-    relinked: &HashSet<TreePath>,
-    indexes: &IndexComparison<'_>,
-    options: &Options,
+    comparison: &Comparison<'_>,
 ) -> Result<Changes> {
+    let options = comparison.options;
     let (mut changes, mut cost) = (Changes::new(), SearchCost::default());
     // The directories that contain the current path, and are not in the layer yet.
     let mut unchanged: Vec<(Entry, Marks)> = Vec::new();
@@ -113,15 +123,18 @@ fn compare(
         }
         while unchanged.pop_if(|(directory, _)| !directory.path.contains(&path)).is_some() {}
         let (entry, marks, is_changed) = match (was, is) {
-            (Some(was), Some(is))
-                if was.content != is.content && indexes.is_only_refreshed(&was)? =>
-            {
-                continue;
+            (Some(was), Some(is)) if comparison.is_refreshed_index(&was, &is)? => continue,
+            (Some(was), Some(is)) if was.content.has_kind_of(&is.content) => {
+                comparison.compare_entries(&was, is)?
             }
-            (Some(was), Some(is)) => compare_entries(&was, is, relinked.contains(&path)),
-            (None, Some(is)) => (is, Marks::default(), true),
+            (was, Some(is)) => {
+                let is_cleared = was.is_some_and(|was| was.content.is_directory());
+                let marks = marks_with_link(&is).with_if(Flag::Cleared, is_cleared);
+                (is, marks, true)
+            }
             (Some(was), None) if !is_left_out(&was, options, &mut cost) => {
-                let marks = Marks::REMOVED.with_if(Marks::CLEARED, was.content.is_directory());
+                let marks = Marks::default().with_if(Flag::Removed, true);
+                let marks = marks.with_if(Flag::Cleared, was.content.is_directory());
                 (Entry { meta: Meta::default(), content: Content::Fifo, ..was }, marks, true)
             }
             (_, None) => continue,
@@ -139,27 +152,113 @@ fn compare(
     Ok(changes)
 }
 
-/// Returns the entry for the layer with its marks, and whether anything has changed.
-fn compare_entries(was: &Entry, mut is: Entry, is_relinked: bool) -> (Entry, Marks, bool) {
-    let is_same_content = was.content == is.content && !is_relinked;
-    // All paths of a linked file have the same marks, so it counts as new.
-    let is_new = !is_same_content && matches!(is.content, Content::File { inode: Some(_), .. });
-    let (old, new, is_same_kind) =
-        (&was.meta, &is.meta, was.content.has_kind_of(&is.content) && !is_new);
-    let is_same_mode = is_same_kind && old.mode == new.mode;
-    // Only root can restore owners and all attributes.
-    let is_same_owner = is_same_kind
-        && ((old.uid, old.gid, &old.xattrs) == (new.uid, new.gid, &new.xattrs) || !sys::is_root());
-    let is_changed = !is_same_content || !is_same_mode || !is_same_owner || old.mtime != new.mtime;
-    let marks = Marks::default()
-        .with_if(Marks::SAME_CONTENT, is_same_content)
-        .with_if(Marks::SAME_MODE, is_same_mode)
-        .with_if(Marks::SAME_OWNER, is_same_owner)
-        .with_if(Marks::CLEARED, was.content.is_directory() && !is.content.is_directory());
-    if is_same_content && !is.content.is_directory() {
-        is.content = Content::Fifo;
+/// Returns marks that only contain the hard link of an entry.
+fn marks_with_link(entry: &Entry) -> Marks {
+    let mut marks = Marks::default();
+    if let Content::File { inode: Some((_, number)), .. } = entry.content {
+        marks.link = number as u32 + 1;
     }
-    (is, marks, is_changed)
+    marks
+}
+
+/// Compares the entries of a directory with those of the snapshot from which it was restored.
+struct Comparison<'a> {
+    directory: &'a ConfinedDir,
+    start: SnapshotId,
+    store: &'a dyn ChunkStore,
+    relinked: HashSet<TreePath>,
+    options: &'a Options,
+}
+
+/// How the content of an entry has changed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ContentChange {
+    None,
+    Appended,
+    Other,
+}
+
+impl Comparison<'_> {
+    /// Returns the entry for the layer with its marks, and whether anything has changed.
+    fn compare_entries(&self, was: &Entry, mut is: Entry) -> Result<(Entry, Marks, bool)> {
+        let content = self.compare_content(was, &is)?;
+        let is_same_content = content == ContentChange::None;
+        let is_relinked = is_same_content && self.relinked.contains(&is.path);
+        let granted = grants::undo(&self.options.grants, was, &mut is.meta);
+        let (old, new, is_directory) = (&was.meta, &is.meta, is.content.is_directory());
+        // Only root can restore owners and all attributes.
+        let is_same_owner =
+            (old.uid, old.gid, &old.xattrs) == (new.uid, new.gid, &new.xattrs) || !sys::is_root();
+        let is_same_time = is_same_content && old.mtime == new.mtime;
+        let is_changed = !is_same_time || old.mode != new.mode || !is_same_owner || is_relinked;
+        let marks =
+            if is_same_content && !is_relinked { Marks::default() } else { marks_with_link(&is) };
+        let mut marks = marks
+            .with_if(Flag::SameContent, is_same_content)
+            .with_if(Flag::SameMode, old.mode == new.mode)
+            .with_if(Flag::SameOwner, is_same_owner)
+            .with_if(Flag::GrantedOwner, granted.is_owner)
+            .with_if(Flag::SameTime, is_same_time)
+            .with_if(Flag::Relinked, is_relinked)
+            .with_if(Flag::Edited, !is_directory && (!is_same_content || new.mtime > old.mtime))
+            // Git rewrites its files, so two equal commands have the effect of one.
+            .with_if(
+                Flag::Appended,
+                content == ContentChange::Appended && !git::is_in_repository(&is.path),
+            );
+        marks.granted_mode = granted.mode;
+        if is_same_content && !is_directory {
+            is.content = Content::Fifo;
+        }
+        Ok((is, marks, is_changed))
+    }
+
+    fn compare_content(&self, was: &Entry, is: &Entry) -> Result<ContentChange> {
+        if was.content == is.content {
+            return Ok(ContentChange::None);
+        }
+        let (Content::File { segments: old, .. }, Content::File { segments: new, .. }) =
+            (&was.content, &is.content)
+        else {
+            return Ok(ContentChange::Other);
+        };
+        let (old, new) = (Layout::new(old), Layout::new(new));
+        let has_grown = new.size() > old.size();
+        // Equal files only have different segments if one of them has holes.
+        if !has_grown && !old.has_holes() && !new.has_holes() {
+            return Ok(ContentChange::Other);
+        }
+        let path = is.path.to_path();
+        let file = self.directory.find_without_links(&path).and_then(|found| found.open_file());
+        let file = file.map_err(Error::io("open", &path))?;
+        let has_prefix = new.starts_with(&old, |range| {
+            self.options.check()?;
+            let mut bytes = vec![0; (range.end - range.start) as usize];
+            file.read_exact_at(&mut bytes, range.start).map_err(Error::io("read", &path))?;
+            Ok(Some(bytes))
+        })?;
+        Ok(match (has_prefix, has_grown) {
+            (true, true) => ContentChange::Appended,
+            (true, false) => ContentChange::None,
+            (false, _) => ContentChange::Other,
+        })
+    }
+
+    /// Returns whether an entry is an index of Git that has changed, but stages the same files.
+    fn is_refreshed_index(&self, was: &Entry, is: &Entry) -> Result<bool> {
+        let Content::File { segments, .. } = &was.content else { return Ok(false) };
+        if !git::is_index(&was.path)
+            || was.content == is.content
+            || Layout::new(segments).size() > MAX_PARSED_BYTES
+        {
+            return Ok(false);
+        }
+        let path = was.path.to_path();
+        let new = self.directory.read(&path, MAX_PARSED_BYTES).ok();
+        let Some(new) = new.and_then(|new| git::staged_files(&new)) else { return Ok(false) };
+        let old = StoredFile::new(self.store, self.start, &path).read(segments)?;
+        Ok(git::staged_files(&old) == Some(new))
+    }
 }
 
 /// Returns whether a save omits an entry although it may exist.
@@ -169,7 +268,7 @@ fn is_left_out(entry: &Entry, options: &Options, cost: &mut SearchCost) -> bool 
     is_ignored == Some(true) || (matches!(entry.content, Content::Device { .. }) && !sys::is_root())
 }
 
-/// Returns the paths that are hard links to other paths than before. A layer contains all of them.
+/// Returns the paths that are hard links to other paths than before.
 fn find_relinked(before: TreeReader<'_>, after: TreeReader<'_>) -> Result<HashSet<TreePath>> {
     let (before, after) = (find_links(before)?, find_links(after)?);
     Ok(before.symmetric_difference(&after).flatten().cloned().collect())

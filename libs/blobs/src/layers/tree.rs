@@ -14,7 +14,7 @@ use crate::{ChunkId, ChunkStore, Description, Result, SnapshotId};
 
 const MAX_MEMORY: Limit = Limit::bytes("the memory for merging the changes of tasks", 512 << 20);
 /// The estimated memory in bytes of an entry, without its path and its variable parts.
-const ENTRY_BYTES: usize = 600;
+const ENTRY_BYTES: usize = 700;
 /// The estimated memory in bytes of an entry that shares its path and content with an earlier layer.
 const REPETITION_BYTES: usize = 200;
 /// The estimated memory in bytes of a segment or an attribute, without its texts.
@@ -62,20 +62,16 @@ impl TreePath {
     }
 }
 
+/// Files with the same value are hard links to each other.
+pub(super) type Inode = (SnapshotId, usize);
+
 #[derive(Clone, Debug)]
 pub(super) enum Content {
     Directory,
-    File {
-        segments: Arc<[Segment]>,
-        /// Files with the same value are hard links to each other.
-        inode: Option<(SnapshotId, usize)>,
-    },
+    File { segments: Arc<[Segment]>, inode: Option<Inode> },
     Symlink(Vec<u8>),
     Fifo,
-    Device {
-        block: bool,
-        device: u64,
-    },
+    Device { block: bool, device: u64 },
 }
 
 impl Content {
@@ -88,15 +84,10 @@ impl Content {
     }
 }
 
-/// Compares the data, regardless of the chunks in which it is stored.
+/// Compares the segments, regardless of the chunks in which they are stored.
 impl PartialEq for Content {
     fn eq(&self, other: &Content) -> bool {
-        fn identify(segment: &Segment) -> (u64, Option<ChunkId>) {
-            match segment {
-                Segment::Part(part) => (segment.length(), Some(part.hash)),
-                other => (other.length(), other.chunk()),
-            }
-        }
+        let identify = |segment: &Segment| (segment.length(), segment.hash());
         match (self, other) {
             (Content::File { segments: own, .. }, Content::File { segments: others, .. }) => {
                 own.iter().map(identify).eq(others.iter().map(identify))
@@ -232,9 +223,9 @@ impl<'a> TreeReader<'a> {
 pub(super) struct TreeWriter<'a> {
     manifest: ManifestWriter<'a>,
     depth: usize,
-    /// For each file with hard links: the number by which later links refer to it, and the metadata
-    /// that was written for its first path.
-    inodes: HashMap<(SnapshotId, usize), (u64, Meta)>,
+    /// For each file with hard links: the number by which later links refer to it, and its content.
+    /// Paths that have got other metadata are another file.
+    inodes: HashMap<(Inode, Meta), (u64, Content)>,
     bytes: u64,
 }
 
@@ -275,8 +266,8 @@ impl TreeWriter<'_> {
                 self.depth += 1;
                 Record::Directory { name, meta }
             }
-            Content::File { segments, inode } => {
-                return self.add_file(name, meta, &segments, inode);
+            Content::File { ref segments, inode } => {
+                return self.add_file(name, meta, (&content, segments), inode);
             }
             Content::Symlink(target) => Record::Symlink { name, meta, target },
             Content::Fifo => Record::Fifo { name, meta },
@@ -289,20 +280,21 @@ impl TreeWriter<'_> {
         &mut self,
         name: Vec<u8>,
         meta: Meta,
-        segments: &[Segment],
-        inode: Option<(SnapshotId, usize)>,
+        (content, segments): (&Content, &[Segment]),
+        inode: Option<Inode>,
     ) -> Result<()> {
-        let first = inode.and_then(|inode| self.inodes.get(&inode));
-        // If only one of the paths has got other metadata, it becomes a file of its own.
-        if let Some(&(to, _)) = first.filter(|(_, of_first)| *of_first == meta) {
+        let key = inode.map(|inode| (inode, meta.clone()));
+        let first = key.as_ref().and_then(|key| self.inodes.get(key));
+        if let Some(&(to, _)) = first.filter(|(_, of_first)| of_first == content) {
             return self.manifest.push(&Record::Link { name, to });
         }
-        let inode = inode.filter(|_| first.is_none());
-        if let Some(inode) = inode {
-            self.inodes.insert(inode, (self.inodes.len() as u64, meta.clone()));
+        let key = key.filter(|_| first.is_none());
+        let linked = key.is_some();
+        if let Some(key) = key {
+            self.inodes.insert(key, (self.inodes.len() as u64, content.clone()));
         }
         let size = segments.iter().map(Segment::length).sum();
-        self.manifest.push(&Record::File { name, meta, size, linked: inode.is_some() })?;
+        self.manifest.push(&Record::File { name, meta, size, linked })?;
         for segment in segments {
             self.bytes += segment.chunk().map_or(0, |_| segment.length());
             self.manifest.push(&Record::Segment(segment.clone()))?;

@@ -64,7 +64,7 @@ pub(crate) enum Record {
 }
 
 /// The metadata of an entry.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Meta {
     /// The permission bits, including the set-ID bits and the sticky bit.
     pub mode: u16,
@@ -126,6 +126,14 @@ impl Segment {
             Segment::Hole { length } => *length,
             Segment::Chunk { length, .. } => u64::from(*length),
             Segment::Part(part) => u64::from(part.length),
+        }
+    }
+
+    /// Returns the hash of the segment's bytes, or `None` for a hole.
+    pub fn hash(&self) -> Option<ChunkId> {
+        match self {
+            Segment::Part(part) => Some(part.hash),
+            other => other.chunk(),
         }
     }
 

@@ -31,7 +31,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::SystemTime;
 
-use rustix::fs::AtFlags;
+use rustix::fs::{AtFlags, FileType};
 use tenon_confined::ConfinedDir;
 
 use crate::manifest::{ManifestReader, Meta, Record, Segment};
@@ -44,6 +44,8 @@ use shared::RestoreContext;
 
 /// The name of the file that marks a directory as incomplete during a restore.
 pub const MARKER: &str = ".tenon-restore-unfinished";
+/// The name under which a layer contains an entry of the steps that is named like [`MARKER`].
+pub(crate) const ESCAPED_MARKER: &str = ".tenon-restore-unfinished.of-a-step";
 
 /// The result of a restore.
 #[derive(Clone, Debug)]
@@ -200,6 +202,12 @@ fn nanoseconds(time: SystemTime) -> u128 {
 }
 
 fn create_marker(top: &OwnedFd, dir: &Path) -> Result<()> {
+    if sys::stat(top, MARKER.as_bytes())
+        .is_ok_and(|found| FileType::from_raw_mode(found.st_mode) == FileType::Directory)
+    {
+        // A step has created this directory, which the restore then treats like any other.
+        rustix::fs::renameat(top, MARKER, top, ESCAPED_MARKER).map_err(Error::io("rename", dir))?;
+    }
     match sys::create(top, MARKER.as_bytes()) {
         // On a full disk, a restore can still succeed by removing files.
         Ok(mut file) => drop(
@@ -220,6 +228,10 @@ fn remove_marker(top: &OwnedFd, meta: &Meta, dir: &Path) -> Result<()> {
     set(if sys::is_root() { meta } else { &writable })?;
     rustix::fs::unlinkat(top.as_fd(), MARKER, AtFlags::empty())
         .map_err(Error::io("remove the marker file", dir))?;
+    match rustix::fs::renameat(top, ESCAPED_MARKER, top, MARKER) {
+        Ok(()) | Err(rustix::io::Errno::NOENT) => {}
+        Err(error) => return Err(Error::io("rename", &dir.join(ESCAPED_MARKER))(error)),
+    }
     set(meta)?;
     rustix::fs::fsync(top).map_err(Error::io("sync", dir))
 }

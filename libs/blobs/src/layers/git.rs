@@ -1,48 +1,52 @@
-//! Recognizes an index of Git that was only refreshed.
-//!
-//! The index contains the inode numbers and times of the files, so commands such as `git status`
-//! rewrite it in every new copy. Such a change is left out of a layer.
+//! Recognizes the files of a Git repository, including those of its submodules and worktrees.
 
-use std::io::Read as _;
+use super::tree::TreePath;
 
-use tenon_confined::ConfinedDir;
-
-use super::tree::{Content, Entry};
-use crate::{ChunkStore, ContentReader, Error, Result, SnapshotId};
-
-/// The size in bytes above which an index is not compared.
-const MAX_INDEX_BYTES: u64 = 128 << 20;
 /// The lengths in bytes of object IDs with SHA-1 and SHA-256.
 const ID_LENGTHS: [usize; 2] = [20, 32];
 /// The flag of an entry that has two more bytes of flags, in the first byte of its flags.
 const EXTENDED_FLAG: u8 = 0x40;
 
-/// Compares the indexes in a directory with those in the snapshot from which it was restored.
-pub(super) struct IndexComparison<'a> {
-    pub directory: &'a ConfinedDir,
-    pub start: SnapshotId,
-    pub store: &'a dyn ChunkStore,
+/// Returns the names that follow `.git`, or the name of a bare repository, in a path.
+fn names_in_repository(path: &TreePath) -> Option<Vec<&[u8]>> {
+    let mut names = path.names();
+    names.find(|name| name.ends_with(b".git"))?;
+    Some(names.collect())
 }
 
-impl IndexComparison<'_> {
-    /// Returns whether `was` is an index whose present version stages the same files.
-    pub fn is_only_refreshed(&self, was: &Entry) -> Result<bool> {
-        let is_index = was.path.name() == b"index" && was.path.names().any(|name| name == b".git");
-        let (Content::File { segments, .. }, true) = (&was.content, is_index) else {
-            return Ok(false);
-        };
-        let path = was.path.to_path();
-        let Ok(new) = self.directory.read(&path, MAX_INDEX_BYTES) else { return Ok(false) };
-        let (mut reader, mut old) = (ContentReader::new(self.store), Vec::new());
-        let mut content = reader.read_segments(self.start, segments).take(MAX_INDEX_BYTES);
-        content.read_to_end(&mut old).map_err(|error| match error.downcast::<Error>() {
-            Ok(of_store) => of_store,
-            Err(error) => Error::io("read", &path)(error),
-        })?;
-        let is_equal =
-            |length| staged(&old, length).is_some_and(|old| Some(old) == staged(&new, length));
-        Ok(ID_LENGTHS.into_iter().any(is_equal))
+pub(super) fn is_in_repository(path: &TreePath) -> bool {
+    path.names().any(|name| name == b".git")
+}
+
+pub(super) fn is_index(path: &TreePath) -> bool {
+    path.name() == b"index" && names_in_repository(path).is_some()
+}
+
+/// Returns whether a file is named after the hash of its uncompressed content.
+pub(super) fn is_loose_object(path: &TreePath) -> bool {
+    let is_hash = |name: &[u8]| ID_LENGTHS.contains(&(name.len() / 2 + 1));
+    let names = names_in_repository(path).unwrap_or_default();
+    matches!(names[..], [.., b"objects", [_, _], name] if is_hash(name))
+}
+
+/// Returns whether an entry only records which commands have run.
+pub(super) fn is_record(path: &TreePath) -> bool {
+    match &names_in_repository(path).unwrap_or_default()[..] {
+        [b"logs", b"HEAD" | b"refs", ..] | [b"FETCH_HEAD" | b"ORIG_HEAD"] => true,
+        // The name of a submodule can contain slashes.
+        [b"modules" | b"worktrees", _, rest @ ..] => {
+            matches!(rest, [.., b"FETCH_HEAD" | b"ORIG_HEAD"])
+                || rest.windows(2).any(|pair| matches!(pair, [b"logs", b"HEAD" | b"refs"]))
+        }
+        _ => false,
     }
+}
+
+/// Returns the part of an index that describes the staged files, or `None` for another format.
+///
+/// An index also contains the inode numbers and times of the files, so it differs in each copy.
+pub(super) fn staged_files(index: &[u8]) -> Option<Vec<u8>> {
+    ID_LENGTHS.into_iter().find_map(|id_length| staged(index, id_length))
 }
 
 /// Returns the modes, object IDs, flags and paths in an index. `None` if it has another format.
