@@ -46,7 +46,9 @@ pub fn directory_mode(read_only: bool) -> u32 {
     DIRECTORY_MODE | file_mode(read_only)
 }
 
-fn file_mode(read_only: bool) -> u32 {
+/// Returns the permission bits that [`give_to_group`] adds to each file.
+#[must_use]
+pub fn file_mode(read_only: bool) -> u32 {
     if read_only { READ_ONLY_FILE_MODE } else { WRITABLE_FILE_MODE }
 }
 

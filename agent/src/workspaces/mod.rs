@@ -26,6 +26,7 @@ use tenon_proto::agent::v1::ended::Outcome;
 use tenon_proto::agent::v1::{
     AttemptId, ClaimUse, Infra, RunSpec, Stopped, TaskInvocation, Transfer, WorkspaceUse,
 };
+use tenon_task::access_grants;
 use tenon_task::backend::{Backend, Sink};
 use tenon_task::cancel::Cancel;
 use tenon_task::directories::{make_dir, remove_tree_async, unique_number, user};
@@ -345,6 +346,9 @@ impl ClaimStore {
         for claim in &used.claims {
             if accesses.get(claim.claim_use.name.as_str()).is_none_or(|access| access.writes) {
                 writers::begin(&claim.dir, attempt, &self.notes)?;
+            }
+            if claim.claim_use.kind() == Kind::Copy && claim.claim_use.save {
+                access_grants::begin(&claim.dir)?;
             }
         }
         Ok(())

@@ -8,6 +8,7 @@ use std::time::Instant;
 use tenon_blobs::{Error, Ignore, MetaEditor, Options, SnapshotId, SnapshotIndex};
 use tenon_proto::agent::v1::claim_use::{From, Kind};
 use tenon_proto::agent::v1::{ClaimUse, Transfer};
+use tenon_task::access_grants;
 use tenon_task::backend::Sink;
 use tenon_task::cancel::Cancel;
 use tenon_task::directories::{make_dir, remove_tree_async, user};
@@ -109,7 +110,8 @@ impl ClaimStore {
                     saved
                 }
                 Kind::Copy => {
-                    let options = Options { ignore: private_paths(&claim)?, ..options.clone() };
+                    let (ignore, grants) = (private_paths(&claim)?, access_grants::load(&from));
+                    let options = Options { ignore, grants, ..options.clone() };
                     tenon_blobs::save_layer(
                         &from,
                         start_of(&claim),

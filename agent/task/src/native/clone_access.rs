@@ -10,12 +10,14 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
+use tenon_blobs::AccessGrant;
 use tenon_confined::{ConfinedDir, Entry, Visit, WalkEntry, descriptor_path};
 use tenon_proto::agent::v1::TaskInvocation;
 use tokio::task::spawn_blocking;
 
 use super::git_modes::{CloneMounts, MARKER_ATTRIBUTE, MARKER_FILE, MOUNTS_VARIABLE};
 use super::plan::{is_clone, set_variable};
+use crate::access_grants;
 use crate::directories::user;
 use crate::failure::Failure;
 use crate::pod::{Bind, ContainerPlan, PodPlan, runs_dir};
@@ -144,10 +146,25 @@ impl ClonePath {
     fn grant_access(&self, grant: Grant) -> io::Result<()> {
         let _lock = CHANGE_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
         let root = ConfinedDir::open(&self.claim)?.find_without_links(&self.path)?;
-        match (grant, root.metadata.uid()) {
-            (Grant::Owner(id), owner) if id == owner => Ok(()),
-            (_, 0) => grant.apply_to_tree(&root),
-            _ => Grant::Everybody.apply_to_tree(&root),
-        }
+        let owner = root.metadata.uid();
+        let grant = match grant {
+            Grant::Owner(id) if id == owner => return Ok(()),
+            _ if owner == 0 => grant,
+            _ => Grant::Everybody,
+        };
+        let (user, mode) = match grant {
+            Grant::Owner(id) => (Some(id), 0),
+            Grant::Everybody => (None, 0o022),
+        };
+        let recorded = AccessGrant {
+            directory: self.path.strip_prefix(".").unwrap_or(&self.path).to_owned(),
+            only_owner: Some(owner),
+            file_mode: mode,
+            directory_mode: mode,
+            user,
+            group: None,
+        };
+        access_grants::record(&self.claim, recorded)?;
+        grant.apply_to_tree(&root)
     }
 }

@@ -5,12 +5,14 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
+use tenon_blobs::AccessGrant;
 use tenon_confined::ConfinedDir;
-use tenon_entrypoint::fs_group::{directory_mode, give_to_group};
+use tenon_entrypoint::fs_group::{directory_mode, file_mode, give_to_group};
 use tenon_tekton::pod::Pod;
 
 use super::Claims;
 use super::build::Volumes;
+use crate::access_grants;
 
 /// A Pod's `fsGroup` setting: the group that must own its volume files, and the policy for changing
 /// their ownership.
@@ -42,6 +44,13 @@ impl FsGroup {
         if self.on_mismatch && kept.gid() == self.group && kept.mode() & all == all {
             return Ok(());
         }
+        let grant = AccessGrant {
+            file_mode: file_mode(read_only) as u16,
+            directory_mode: all as u16,
+            group: Some(self.group),
+            ..AccessGrant::default()
+        };
+        access_grants::record(root, grant)?;
         self.apply(root, read_only)
     }
 
