@@ -97,7 +97,7 @@ pub struct MergedFiles {
     /// The paths that the snapshot lacks, and that a task may need.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub conflicts: Option<Conflicts>,
-    /// The paths in the caches of tools for which the snapshot has only one task's change.
+    /// The paths in the caches of tools that the snapshot lacks, and that the tools can create again.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cache_conflicts: Option<Conflicts>,
 }

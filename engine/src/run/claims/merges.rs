@@ -40,6 +40,7 @@ impl Run {
         if self.task_runs[index].attempt.claims.starts.is_empty() {
             self.select_merges(index);
         }
+        let discards_caches = self.header.has_rules_of_generation_18();
         let (mut failure, mut notes) = (None, Vec::new());
         for (name, start) in &self.task_runs[index].attempt.claims.starts {
             let history = self.claims.history(&self.header.namespace, name);
@@ -47,7 +48,7 @@ impl Run {
             match history.and_then(|history| history.outcome(*start)) {
                 Some(outcome) => {
                     failure = failure.or_else(|| failure_of(workspace, outcome));
-                    notes.extend(note_about_caches(workspace, outcome));
+                    notes.extend(note_about_caches(workspace, outcome, discards_caches));
                 }
                 None => {
                     self.task_runs[index].attempt.claims.waits_for_merge = true;
@@ -188,12 +189,11 @@ fn failure_of(workspace: &str, outcome: &MergeOutcome) -> Option<TaskRunOutcome>
     })
 }
 
-fn note_about_caches(workspace: &str, outcome: &MergeOutcome) -> Option<String> {
+fn note_about_caches(workspace: &str, outcome: &MergeOutcome, discards: bool) -> Option<String> {
     let MergeOutcome::Merged(files) = outcome else { return None };
     let conflicts = files.cache_conflicts.as_ref()?;
-    Some(format!(
-        "workspace {workspace} keeps only one change of some cached files, because {conflicts}"
-    ))
+    let effect = if discards { "lacks" } else { "keeps only one change of" };
+    Some(format!("workspace {workspace} {effect} some cached files, because {conflicts}"))
 }
 
 impl Engine {
