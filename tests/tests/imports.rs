@@ -164,6 +164,42 @@ jobs:
 }
 
 #[test]
+fn a_pull_request_does_not_start_the_workflow_of_the_main_branch() {
+    let workflow = |on: &str, word: &str| {
+        format!("on: {on}\njobs: {{{word}: {{steps: [{{run: echo @{word}}}]}}}}")
+    };
+    let (project, _) = Project::import([
+        (WORKFLOW, workflow("pull_request", "test").as_str()),
+        (".github/workflows/lint.yml", &workflow("push", "lint")),
+        (".github/workflows/site.yml", &workflow("{push: {branches: [main]}}", "site")),
+    ]);
+    let script =
+        "git init -q -b main && git add -A && git commit -qm first && git switch -qc topic";
+    let mut shell = std::process::Command::new("sh");
+    shell.args(["-c", script]).current_dir(project.0.dir().join("project"));
+    for role in ["AUTHOR", "COMMITTER"] {
+        shell.env(format!("GIT_{role}_NAME"), "t").env(format!("GIT_{role}_EMAIL"), "t@a.test");
+    }
+    assert!(shell.status().unwrap().success());
+    let request = ["run", "--event", "pull_request", "--branch", "main", "-o", "json"];
+    let mut lines = project.tenon(&request).expect(0).log();
+    lines.retain(|line| line.starts_with('@'));
+    assert_eq!(lines, ["@test"]);
+    assert_eq!(project.result(), "green @lint @test");
+}
+
+#[test]
+fn a_task_without_its_filter_runs_no_step_until_the_user_accepts_that() {
+    let workflow = "\
+on: {pull_request: {types: [opened]}}
+jobs: {greet: {steps: [{run: echo @first}, {run: echo @last, if: always()}]}}";
+    let (project, _) = Project::import([(WORKFLOW, workflow)]);
+    assert_eq!(project.result(), "red");
+    project.accept_gaps();
+    assert_eq!(project.result(), "green @first @last");
+}
+
+#[test]
 fn a_job_gets_no_files_of_an_earlier_run() {
     let artifact = "\
 build: {stage: build, allow_failure: true, script: [sh build.sh], artifacts: {paths: [out]}}

@@ -1,8 +1,9 @@
 //! Keeps an incomplete translation from succeeding.
 //!
 //! A *gap* is a part of a CI file that can affect the result, but that is not translated exactly. A
-//! task with gaps ends with a step that lists them and fails. Gaps that belong to no task, such as
-//! omitted jobs, get a task of their own. `crate::accept` removes the gaps that users accept.
+//! task with gaps ends with a step that lists them and fails. If it lacks a protection, this step comes
+//! first. Gaps that belong to no task, such as omitted jobs, get a task of their own. `crate::accept`
+//! removes the gaps that users accept.
 
 use std::collections::BTreeSet;
 
@@ -19,6 +20,8 @@ pub const START_OF_LIST: [&str; 2] = [
 ];
 pub const END_OF_LIST: [&str; 2] = ["END", "exit 1"];
 pub const TASK_COMMENT: &str = "`tenon init --accept all` removes this task.";
+/// Skips a step that runs after failures, if its task has failed before the step `prepare`.
+const SKIP_IF_BLOCKED: &str = "[ -n \"${GITHUB_ACTIONS-}${GITLAB_CI-}\" ] || skip_step\n";
 /// The image of the additional task, unless it can share the image of another task.
 const DEFAULT_IMAGE: &str = "busybox:1.37";
 
@@ -39,9 +42,14 @@ pub fn add_failing_steps(
             difference.is_none_or(|difference| !accepted.contains(difference.record().as_str()))
         });
     }
+    let blocked = pipeline.tasks.iter_mut().filter(|task| task.is_blocked);
+    for step in blocked.flat_map(|task| &mut task.steps).filter(|step| step.runs_after_failure) {
+        step.script.insert_str(0, SKIP_IF_BLOCKED);
+    }
     let mut failing = BTreeSet::new();
     for task in pipeline.tasks.iter_mut().filter(|task| !task.gaps.is_empty()) {
-        task.steps.push(failing_step(&task.gaps));
+        let position = if task.is_blocked { 0 } else { task.steps.len() };
+        task.steps.insert(position, failing_step(&task.gaps));
         if !task.is_disabled && !task.may_fail {
             failing.extend(task.gaps.iter().cloned());
         }

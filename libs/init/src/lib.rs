@@ -12,6 +12,7 @@ mod deployment;
 mod detect;
 mod gaps;
 mod import;
+mod imported;
 mod pipeline;
 mod project;
 mod render;
@@ -29,9 +30,11 @@ use serde::Serialize;
 
 pub use accept::{ACCEPTED_PATH, Acceptance, Difference, accept};
 use detect::{dockerfile, services};
+use import::source_search::SourceSearch;
 pub use import::{GITHUB_DIRECTORY, GITLAB_FILE};
 use pipeline::Pipeline;
 pub use project::{MAX_SOURCE_FILES, Project, is_generated_directory};
+pub use triggers::VARIABLES_PARAM;
 
 /// Selects the files from which the pipeline is created.
 #[derive(Clone, Copy, Debug)]
@@ -40,15 +43,14 @@ pub enum Origin<'a> {
     Automatic,
     /// The build files of the project, such as `Cargo.toml`.
     BuildFiles,
-    /// Uses the given CI files, ignoring their trigger conditions.
+    /// Uses the given CI files, even if no push or pull request starts them.
     CiFiles(&'a [String]),
 }
 
 /// A new pipeline, and a description of how it was created.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Plan {
-    /// The Pipeline as YAML. Each service of a monorepo, and each workflow that only schedules start,
-    /// has its own document.
+    /// The Pipeline as YAML. Each workflow, and each service of a monorepo, has its own document.
     pub pipeline: String,
     /// The PipelineRun that starts each Pipeline for pushes, pull requests and schedules, as YAML.
     pub triggers: String,
@@ -103,68 +105,71 @@ impl fmt::Display for Note {
 pub fn plan(project: &Project<'_>, origin: Origin<'_>) -> Result<Plan, Vec<Note>> {
     let mut notes = Vec::new();
     let mut gaps = Vec::new();
-    let pipeline = match origin {
-        Origin::CiFiles(files) => {
-            Some(import::import_files(project, files, &mut notes, &mut gaps)?)
-        }
-        Origin::Automatic => {
-            import::import_project(project, &mut notes, &mut gaps).map(|mut pipeline| {
-                dockerfile::add_tasks(project, &[""], &mut pipeline, &mut notes);
-                pipeline
-            })
-        }
-        Origin::BuildFiles => None,
+    let imported = match origin {
+        Origin::CiFiles(files) => import::import_files(project, files, &mut notes, &mut gaps)?,
+        Origin::Automatic => import::import_project(project, &mut notes, &mut gaps),
+        Origin::BuildFiles => Vec::new(),
     };
-    let is_detected = pipeline.is_none();
-    let mut pipeline = pipeline.unwrap_or_else(|| detect::detect(project, &mut notes));
-    gaps.extend(import::source_search::find_gaps(project, &pipeline));
-    pipeline.gaps.extend(gaps);
-    let gaps = gaps::add_failing_steps(project, &mut pipeline, &mut notes);
-    let triggers = triggers::create_run(project, origin, &pipeline, &mut notes);
-    notes.sort();
-    notes.dedup();
-    let services = if is_detected { services::split(project, &pipeline) } else { Vec::new() };
-    let names = services.iter().filter_map(|service| service.pipeline.name.clone());
-    let names = names.chain(["ci".to_owned()]).collect();
-    let scheduled = scheduled::import_workflows(project, names, &mut notes);
-    let (text, triggers) = if services.is_empty() {
-        (render::render(&pipeline, &notes), triggers)
-    } else {
-        render_services(project, &services, &notes)
-    };
-    let secrets = pipeline.secrets();
-    let image_build_options = dockerfile::run_options(&pipeline);
-    let Pipeline { found, mut programs, .. } = pipeline;
-    programs.sort_unstable();
-    programs.dedup();
-    let mut plan = Plan {
-        pipeline: text,
-        triggers,
-        found,
-        notes,
-        gaps,
-        secrets,
-        programs,
-        image_build_options,
-    };
-    for workflow in scheduled {
-        workflow.add_to(&mut plan);
+    let mut pipelines = imported::arrange(imported);
+    if matches!(origin, Origin::Automatic) {
+        imported::add_image_build(project, &mut pipelines, &mut notes);
     }
+    let is_detected = pipelines.is_empty();
+    let mut others = pipelines.into_iter();
+    let mut main = others.next().unwrap_or_else(|| detect::detect(project, &mut notes));
+    let mut others: Vec<Pipeline> = others.collect();
+    main.gaps.extend(gaps);
+    let search = SourceSearch::default();
+    let mut gaps = imported::add_gaps(project, &search, &mut main, &mut notes);
+    let services = if is_detected { services::split(project, &main) } else { Vec::new() };
+    let named = services.iter().map(|service| &service.pipeline).chain(&others).chain([&main]);
+    let names = named.map(|pipeline| pipeline.name.as_deref().unwrap_or("ci").to_owned()).collect();
+    others.extend(scheduled::import_workflows(project, names, &mut notes));
+    for pipeline in &mut others {
+        gaps.extend(imported::add_gaps(project, &search, pipeline, &mut notes));
+    }
+    sort_distinct(&mut notes);
+    sort_distinct(&mut gaps);
+    let (pipeline, triggers) = render_files(project, &main, &services, &others, &notes);
+    let image_build_options = dockerfile::run_options(&main);
+    let mut plan = Plan { pipeline, triggers, notes, gaps, image_build_options, ..Plan::default() };
+    for pipeline in [main].into_iter().chain(others) {
+        plan.secrets.extend(pipeline.secrets());
+        plan.programs.extend(pipeline.programs);
+        plan.found.extend(pipeline.found);
+    }
+    sort_distinct(&mut plan.secrets);
+    sort_distinct(&mut plan.programs);
     Ok(plan)
 }
 
-/// Returns the Pipelines and the PipelineRuns of a monorepo as YAML.
-fn render_services(
+/// Returns the Pipelines and their PipelineRuns as YAML. The services of a monorepo replace `main`.
+fn render_files(
     project: &Project<'_>,
+    main: &Pipeline,
     services: &[services::Service],
+    others: &[Pipeline],
     notes: &[Note],
 ) -> (String, String) {
-    let mut pipelines = Vec::new();
-    let mut runs = Vec::new();
-    for (index, service) in services.iter().enumerate() {
-        let is_last = index + 1 == services.len();
-        pipelines.push(render::render(&service.pipeline, if is_last { notes } else { &[] }));
+    let mut notes: Vec<&Note> = notes.iter().collect();
+    let (mut pipelines, mut runs) = (Vec::new(), Vec::new());
+    let mut later = Vec::new();
+    for pipeline in others {
+        let is_own = |note: &mut &Note| pipeline.ci_file() == Some(note.file.as_str());
+        later.push((pipeline, notes.extract_if(.., is_own).collect::<Vec<_>>()));
+    }
+    for service in services {
+        pipelines.push(render::render(&service.pipeline, &std::mem::take(&mut notes)));
         runs.push(triggers::create_service_run(project, service));
     }
+    for (pipeline, notes) in services.is_empty().then_some((main, notes)).into_iter().chain(later) {
+        pipelines.push(render::render(pipeline, &notes));
+        runs.push(triggers::create_run(project, pipeline));
+    }
     (pipelines.join("---\n"), runs.join("---\n"))
+}
+
+fn sort_distinct<T: Ord>(list: &mut Vec<T>) {
+    list.sort();
+    list.dedup();
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::import::JobVariables;
 use crate::render::has_placeholder;
+use crate::triggers::Start;
 use crate::{Note, TaskOrigin};
 
 /// A placeholder for the `$` in generated Tekton variables, replaced when the pipeline is rendered.
@@ -28,6 +29,10 @@ const MAX_NAME_LENGTH: usize = 50;
 pub struct Pipeline {
     /// The name of one of several pipelines, or `None` for the only one.
     pub name: Option<String>,
+    /// The events of the CI file from which the pipeline is imported.
+    pub start: Option<Start>,
+    /// The params that decide whether a job runs, each with its value in the PipelineRun.
+    pub condition_params: Vec<(String, String)>,
     pub tasks: Vec<Task>,
     pub skipped: Vec<SkippedTask>,
     pub found: Vec<TaskOrigin>,
@@ -95,6 +100,10 @@ pub struct Task {
     pub build_cache_paths: Vec<String>,
     /// The untranslated parts of the job that can affect its result.
     pub gaps: Vec<Note>,
+    /// True if one of the gaps is a missing protection, so that the task fails before its first step.
+    pub is_blocked: bool,
+    /// The only hosts that the steps may reach, or `None` if they may reach all.
+    pub allowed_hosts: Option<String>,
     /// The variables of an imported job. `None` if the job starts without the project's files.
     pub variables: Option<JobVariables>,
 }
@@ -176,6 +185,19 @@ pub enum Probe {
 }
 
 impl Pipeline {
+    pub fn ci_file(&self) -> Option<&str> {
+        self.start.as_ref().map(|start| start.file.as_str())
+    }
+
+    pub fn has_enabled_job(&self) -> bool {
+        self.found.iter().any(|task| task.enabled)
+    }
+
+    /// Returns whether a run would succeed without doing anything.
+    pub fn is_idle(&self) -> bool {
+        !self.has_enabled_job() && self.gaps.is_empty()
+    }
+
     fn env_values(&self) -> impl Iterator<Item = &EnvValue> {
         let sidecars = self.tasks.iter().flat_map(|task| &task.sidecars).flat_map(|it| &it.env);
         self.tasks.iter().flat_map(|task| &task.env).chain(sidecars).map(|(_, value)| value)
@@ -206,6 +228,12 @@ impl Pipeline {
 }
 
 impl Task {
+    /// Adds a gap that keeps the task from starting.
+    pub fn block(&mut self, gap: Note) {
+        self.gaps.push(gap);
+        self.is_blocked = true;
+    }
+
     pub fn has_env(&self, name: &str) -> bool {
         self.env.iter().any(|(other, _)| other == name)
     }

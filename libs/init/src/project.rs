@@ -42,8 +42,7 @@ impl<'a> Project<'a> {
     }
 
     /// Sets the files that are searched for the variables of a CI system. By default, only the files
-    /// that a job names are searched. More than [`MAX_SOURCE_FILES`] files make an imported pipeline
-    /// fail.
+    /// that a job names are searched. The search ends after [`MAX_SOURCE_FILES`] files.
     pub fn with_source_files(self, source_files: Vec<String>) -> Self {
         Project { source_files, ..self }
     }

@@ -10,6 +10,10 @@ use crate::pipeline::{
 };
 use crate::{Note, shell};
 
+/// The first line of each document. The schema has no extension, so that formatters skip it.
+pub const SCHEMA_COMMENT: &str = "# yaml-language-server: $schema=.schema";
+/// The comment that keeps Prettier from changing the next key. No format satisfies all its settings.
+pub const KEEP_FORMAT: &str = "# prettier-ignore";
 /// The length up to which a list of mappings is written on one line.
 const MAX_INLINE_LENGTH: usize = 124;
 /// The scripts of steps that users have no reason to edit.
@@ -31,18 +35,19 @@ const VARIABLE_PREFIXES: [&str; 12] = [
 ];
 
 /// Returns the text of the pipeline file. The notes that no skipped step prints become comments at
-/// its end.
-pub fn render(pipeline: &Pipeline, notes: &[Note]) -> String {
+/// its start, because Prettier would move them at its end.
+pub fn render(pipeline: &Pipeline, notes: &[&Note]) -> String {
     let first = pipeline.tasks.iter().find(|task| !task.is_disabled && !task.is_secondary);
-    let mut out = Writer(String::from("# yaml-language-server: $schema=.schema.json\n"));
+    let mut out = Writer(format!("{SCHEMA_COMMENT}\n"));
     if let Some(name) = &pipeline.name {
         out.comment(0, &format!("`tenon run --pipeline {name}` runs only this pipeline."));
     } else if let Some(Task { name, .. }) = first {
         out.comment(0, &format!("`tenon run` runs all tasks. `tenon run --task {name}` runs one."));
     }
-    out.line(0, "apiVersion: tekton.dev/v1\nkind: Pipeline\nmetadata:");
+    out.notes(pipeline, notes);
+    out.line(0, &format!("apiVersion: tekton.dev/v1\nkind: Pipeline\n{KEEP_FORMAT}\nmetadata:"));
     out.field(2, "name", pipeline.name.as_deref().unwrap_or("ci"));
-    out.line(0, "spec:");
+    out.line(0, &format!("{KEEP_FORMAT}\nspec:"));
     out.params(pipeline);
     out.line(2, "workspaces: [{name: source, description: The directory of the project}]");
     out.line(2, "tasks:");
@@ -55,16 +60,6 @@ pub fn render(pipeline: &Pipeline, notes: &[Note]) -> String {
     let image = crate::gaps::shared_image(pipeline);
     out.0.extend((!pipeline.skipped.is_empty()).then_some('\n'));
     pipeline.skipped.iter().for_each(|task| out.skipped_task(task, image));
-    let steps = pipeline.tasks.iter().flat_map(|task| &task.steps);
-    let lines = steps.flat_map(|step| step.script.lines());
-    let shown: BTreeSet<&str> = lines.filter_map(|line| line.strip_prefix("skip_step ")).collect();
-    let is_shown = |note: &&Note| shown.contains(shell::quote(&note.to_string()).as_str());
-    let notes: Vec<&Note> = notes.iter().filter(|note| !is_shown(note)).collect();
-    if !notes.is_empty() {
-        out.0.push('\n');
-        out.comment(0, "`tenon init` omitted or changed these parts of the project's files:");
-        notes.iter().for_each(|note| out.comment(0, &format!("- {note}")));
-    }
     out.0
 }
 
@@ -82,7 +77,7 @@ impl Writer {
     fn comment(&mut self, indent: usize, text: &str) {
         // In `.tekton/`, even a comment with `{{ revision }}` selects Pipelines-as-Code.
         let text = shell::separate_braces(&text.replace(|c| !is_printable(c), " "), " ");
-        self.line(indent, &format!("# {text}"));
+        self.line(indent, &format!("# {}", text.trim_end()));
     }
 
     fn field(&mut self, indent: usize, key: &str, value: &str) {
@@ -96,6 +91,22 @@ impl Writer {
             self.line(indent, &format!("{key}:\n- {}", items.join("\n- ")));
         } else if !items.is_empty() {
             self.line(indent, &inline);
+        }
+    }
+
+    fn notes(&mut self, pipeline: &Pipeline, notes: &[&Note]) {
+        let steps = pipeline.tasks.iter().flat_map(|task| &task.steps);
+        let lines = steps.flat_map(|step| step.script.lines());
+        let shown: BTreeSet<&str> =
+            lines.filter_map(|line| line.strip_prefix("skip_step ")).collect();
+        let is_shown = |note: &&Note| shown.contains(shell::quote(&note.to_string()).as_str());
+        let notes: Vec<&Note> = notes.iter().copied().filter(|note| !is_shown(note)).collect();
+        if !notes.is_empty() {
+            self.line(
+                0,
+                "#\n# `tenon init` omitted or changed these parts of the project's files:",
+            );
+            notes.iter().for_each(|note| self.comment(0, &format!("- {note}")));
         }
     }
 
@@ -206,6 +217,7 @@ impl Writer {
         let lists = [
             ("tenon.dev/fail-fast", if fails_fast { "true" } else { "" }.to_owned()),
             ("tenon.dev/job", if task.is_job { "true" } else { "" }.to_owned()),
+            ("tenon.dev/allowed-hosts", task.allowed_hosts.clone().unwrap_or_default()),
             ("tenon.dev/always-run", always.join(", ")),
             ("tenon.dev/clean-copy", if task.has_clean_copy { "source" } else { "" }.to_owned()),
             ("tenon.dev/cache-paths", task.cache_paths.join(", ")),

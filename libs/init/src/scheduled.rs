@@ -1,86 +1,44 @@
-//! Creates a Pipeline of its own for each GitHub workflow that only schedules start.
+//! Imports the GitHub workflows that only schedules start.
 //!
-//! In the common Pipeline, its jobs would also run for pushes, and at the times of other workflows.
+//! They check no changes, so they do not decide whether the project's CI files are used at all.
 
 use std::collections::BTreeSet;
 
-use crate::pipeline::{Pipeline, reserve_name, to_name};
+use crate::pipeline::Pipeline;
 use crate::project::Project;
-use crate::{Note, Origin, Plan, codes, gaps, import, render, triggers};
+use crate::{Note, codes, import, imported, triggers};
 
-/// A workflow that has become a Pipeline.
-pub struct ScheduledWorkflow {
-    pipeline: Pipeline,
-    /// The PipelineRun with the schedules, as YAML.
-    run: String,
-    notes: Vec<Note>,
-    gaps: Vec<Note>,
-}
-
-/// Imports the scheduled workflows that `notes` report as not imported, and removes these notes.
+/// Imports the scheduled workflows that `notes` report as not imported, and replaces these notes.
 /// `used_names` are the names of the other Pipelines.
 pub fn import_workflows(
     project: &Project<'_>,
     mut used_names: BTreeSet<String>,
     notes: &mut Vec<Note>,
-) -> Vec<ScheduledWorkflow> {
-    let mut workflows = Vec::new();
+) -> Vec<Pipeline> {
+    let mut pipelines = Vec::new();
+    let mut new_notes = Vec::new();
     notes.retain(|note| {
-        if note.code != codes::INIT_TRIGGER {
-            return true;
-        }
-        let workflow = import_workflow(project, &note.file, &mut used_names);
-        let is_omitted = workflow.is_none();
-        workflows.extend(workflow);
-        is_omitted
+        let imported = (note.code == codes::INIT_TRIGGER).then(|| import_file(project, &note.file));
+        let Some((mut pipeline, own_notes)) = imported.flatten() else { return true };
+        imported::name_after_file(&mut pipeline, &mut used_names);
+        pipelines.push(pipeline);
+        new_notes.extend(own_notes);
+        false
     });
-    workflows
+    notes.extend(new_notes);
+    pipelines
 }
 
 /// Returns `None` unless the workflow has a valid schedule and a job that runs by default.
-fn import_workflow(
-    project: &Project<'_>,
-    file: &str,
-    used_names: &mut BTreeSet<String>,
-) -> Option<ScheduledWorkflow> {
+fn import_file(project: &Project<'_>, file: &str) -> Option<(Pipeline, Vec<Note>)> {
     let root = import::read_ci_file(project, file).ok().filter(import::is_only_scheduled)?;
+    if triggers::translate_schedules(&root, &mut Vec::new()).is_empty() {
+        return None;
+    }
     let (mut notes, mut gaps) = (Vec::new(), Vec::new());
-    if triggers::translate_schedules(&root, &mut notes).is_empty() {
-        return None;
-    }
-    let files = [file.to_owned()];
-    let mut pipeline = import::import_files(project, &files, &mut notes, &mut gaps).ok()?;
-    if !pipeline.found.iter().any(|task| task.enabled) {
-        return None;
-    }
-    let name = file.rsplit('/').next().unwrap_or_default();
-    let stem = name.rsplit_once('.').map_or(name, |(stem, _)| stem);
-    pipeline.name = Some(reserve_name(&to_name(stem, "scheduled"), used_names));
-    gaps.extend(import::source_search::find_gaps(project, &pipeline));
+    let pipelines =
+        import::import_files(project, &[file.to_owned()], &mut notes, &mut gaps).ok()?;
+    let mut pipeline = pipelines.into_iter().find(Pipeline::has_enabled_job)?;
     pipeline.gaps.extend(gaps);
-    let gaps = gaps::add_failing_steps(project, &mut pipeline, &mut notes);
-    let run = triggers::create_run(project, Origin::CiFiles(&files), &pipeline, &mut notes);
-    notes.sort();
-    notes.dedup();
-    Some(ScheduledWorkflow { pipeline, run, notes, gaps })
-}
-
-impl ScheduledWorkflow {
-    /// Appends the Pipeline and its PipelineRun to the files of a plan.
-    pub fn add_to(self, plan: &mut Plan) {
-        plan.pipeline.extend(["---\n", &render::render(&self.pipeline, &self.notes)]);
-        plan.triggers.extend(["---\n", &self.run]);
-        merge(&mut plan.secrets, self.pipeline.secrets());
-        merge(&mut plan.programs, self.pipeline.programs);
-        merge(&mut plan.notes, self.notes);
-        merge(&mut plan.gaps, self.gaps);
-        plan.found.extend(self.pipeline.found);
-    }
-}
-
-/// Adds items to a sorted list without duplicates.
-fn merge<T: Ord>(list: &mut Vec<T>, items: Vec<T>) {
-    list.extend(items);
-    list.sort();
-    list.dedup();
+    Some((pipeline, notes))
 }

@@ -44,7 +44,7 @@ fn conditions_of_jobs_skip_their_tasks_and_those_that_need_them() {
   e2e: {if: github.ref_name == 'trunk', steps: [{run: a}]}
   next: {needs: e2e, steps: [{run: a}]}
   last: {needs: e2e, if: always(), steps: [{run: a}]}
-  fork: {if: github.repository == 'upstream/app', steps: [{run: a}]}",
+  fork: {if: github.repository == 'upstream/app', steps: [{run: make test}]}",
     );
     assert_eq!(created.plan.gaps, []);
     assert_eq!(created.enabled(), ["first", "e2e-if", "last", "fork"]);
@@ -55,6 +55,49 @@ fn conditions_of_jobs_skip_their_tasks_and_those_that_need_them() {
     for task in ["e2e", "next"] {
         assert_eq!(created.task(task)["when"][0]["input"], "$(tasks.e2e-if.results.holds)");
     }
+}
+
+#[test]
+fn an_unknown_condition_disables_a_job_unless_it_is_a_check() {
+    let created = import(
+        "reset: {if: github.actor == 'bot', steps: [{run: ./drop-database}]}
+  unit: {if: github.actor != 'bot', steps: [{run: npm test}]}
+  seed: {needs: unit, steps: [{run: ./fill-database}]}
+  test-data: {if: github.actor == 'bot', steps: [{run: './drop ${{ secrets.KEY }}'}]}
+  docs: {if: '!github.event.pull_request.draft', steps: [{run: make}]}",
+    );
+    assert_eq!(created.enabled(), ["first", "unit", "docs", "not-imported"]);
+    assert_eq!(created.plan.gaps.len(), 3);
+}
+
+#[test]
+fn the_known_part_of_a_condition_still_excludes_events() {
+    let created = import(
+        "unit:
+    if: github.event_name == 'push' && github.actor != 'bot'
+    steps: [{run: npm test}]
+  steps:
+    steps:
+    - {if: github.event_name == 'pull_request' && !github.event.pull_request.draft, run: echo a}",
+    );
+    assert_eq!(created.task("unit")["when"][0]["input"], "$(tasks.unit-if.results.holds)");
+    assert!(created.commands("unit-if").contains("equals \"pull_request\""));
+    for (event, expected) in [("pull_request", "a"), ("push", "")] {
+        let env = [("TRIGGER_EVENT", event), ("TRIGGER_TARGET_BRANCH", "main")];
+        assert_eq!(created.execute("steps", &env).1.concat(), expected);
+    }
+}
+
+#[test]
+fn the_task_that_evaluates_a_condition_is_never_skipped() {
+    let created = import(
+        "a: {if: github.event_name == 'push', steps: [{run: a}]}
+  b: {needs: a, if: github.head_ref != 'docs', steps: [{run: a}]}
+  c: {uses: a/b/c.yml@v1}",
+    );
+    // A missing result would skip all later tasks, including the one that reports the gap.
+    assert_eq!(created.enabled(), ["first", "b-if", "not-imported"]);
+    assert_eq!(created.task("b")["when"].as_array().unwrap().len(), 2);
 }
 
 #[test]

@@ -31,6 +31,8 @@ fn unknown_parts_of_a_step_fail_the_task() {
     for (step, cause) in [
         ("uses: example/lint@v1", "action example/lint"),
         ("uses: ./.github/actions/check", "action ./.github"),
+        ("uses: mheap/github-action-required-labels@v5", "required-labels"),
+        ("uses: amannn/action-semantic-pull-request@v5", "semantic-pull-request"),
         ("run: make, retries: 2", "key `retries`"),
         ("run: 'make ${{ github.actor }}'", "`github.actor`"),
         ("run: make, if: github.event.pull_request.commits > 1", "pull_request.commits"),
@@ -98,6 +100,9 @@ fn build_files_do_not_hide_a_workflow_that_cannot_be_translated() {
 fn omitted_workflows_and_jobs_that_may_check_the_project_fail_the_pipeline() {
     let target = "on: pull_request_target\njobs: {a: {steps: [{uses: actions/checkout@v4}]}}";
     assert_fails(&create(&[(WORKFLOW, target)]), WORKFLOW, "pull_request_target");
+    let labels = "uses: mheap/github-action-required-labels@v5";
+    let labels = format!("on: pull_request_target\njobs: {{a: {{steps: [{{{labels}}}]}}}}");
+    assert_fails(&create(&[(WORKFLOW, &labels)]), WORKFLOW, "checks the labels");
     let codeql = "a: {steps: [{uses: github/codeql-action/init@v3}, {uses: a/lint@v1}]}";
     assert_fails(&import_job(codeql), WORKFLOW, "action a/lint");
     let main_only = "test: {script: [make], only: [main]}";
@@ -181,18 +186,22 @@ fn harmless_mentions_of_variables_are_accepted() {
 }
 
 #[test]
-fn files_beyond_the_limit_of_the_search_fail_the_pipeline() {
+fn a_project_beyond_the_limit_of_the_search_only_fails_for_the_files_that_a_job_names() {
     let paths: Vec<String> = (0..20_000).map(|number| format!("{number}.txt")).collect();
     let mut files = vec![(GITLAB, "test: {script: [./run]}")];
     files.extend(paths.iter().map(|path| (path.as_str(), "")));
-    assert_fails(&create(&files), "19999.txt:1:", "search for CI variables ends");
+    let created = create(&files);
+    assert_eq!(created.plan.gaps, []);
+    created.assert_note("19999.txt:1:", "search for CI variables ends");
+    files.push(("run", "echo $CI_PIPELINE_IID"));
+    assert_fails(&create(&files), "run:1:", "$CI_PIPELINE_IID");
 }
 
 #[test]
 fn parts_that_cannot_affect_the_result_are_accepted() {
     for job in [
         "a: {permissions: {contents: read}, concurrency: a, steps: [{run: make}]}",
-        "a: {if: github.actor != 'bot', steps: [{run: make}]}",
+        "a: {if: github.actor != 'bot', steps: [{run: make test}]}",
         "a: {steps: [{run: make}, {uses: codecov/codecov-action@v5, if: github.actor}]}",
         "a: {steps: [{run: make}, {run: pip install coveralls; coveralls --service=github}]}",
         "a: {steps: [{run: make}, {uses: a/release@v1, if: github.ref_type == 'tag'}]}",
@@ -286,13 +295,14 @@ test:
 }
 
 #[test]
-fn a_gitlab_job_runs_if_its_rules_cannot_be_evaluated() {
+fn only_a_check_runs_if_its_gitlab_rules_cannot_be_evaluated() {
     let text = "\
-a: {script: [make], rules: [{if: $CI_PROJECT_PATH == \"a/b\"}]}
-b: {script: [make], rules: [{changes: [docs/*], when: never}, {when: on_success}]}";
+a: {script: [make test], rules: [{if: $CI_PROJECT_PATH == \"a/b\"}]}
+b: {script: [make], rules: [{if: $GITLAB_USER_LOGIN == \"bot\"}]}";
     let created = create(&[(GITLAB, text)]);
-    assert_eq!(created.enabled(), ["a", "b"]);
-    created.assert_note(".gitlab-ci.yml:1:", "always runs");
+    assert_eq!(created.enabled(), ["a", "not-imported"]);
+    created.assert_note(".gitlab-ci.yml:1:", "counts as true");
+    assert_fails(&created, ".gitlab-ci.yml:2:", "cannot be evaluated");
 }
 
 #[test]

@@ -43,6 +43,43 @@ fn a_matrix_with_include_and_exclude_keeps_its_linux_combinations() {
 }
 
 #[test]
+fn equal_rows_of_a_matrix_all_run() {
+    for (matrix, rows) in [
+        ("{repetition: [1, 2, 3]}", json!(["1", "2", "3"])),
+        ("{os: [ubuntu-22.04, ubuntu-24.04, macos-15]}", json!(["1", "2"])),
+    ] {
+        let created = import(&format!(
+            "
+  test:
+    runs-on: ${{{{ matrix.os || 'ubuntu-latest' }}}}
+    strategy: {{matrix: {matrix}}}
+    steps: [{{run: make}}]"
+        ));
+        assert_eq!(created.task("test")["matrix"]["params"][0]["value"], rows);
+    }
+}
+
+#[test]
+fn a_list_of_endpoints_limits_the_hosts_of_a_task() {
+    for (inputs, hosts, first_step) in [
+        (
+            "egress-policy: block, allowed-endpoints: 'a.test:22 b.test:22'",
+            "a.test:22, b.test:22",
+            "prepare",
+        ),
+        ("egress-policy: audit", "", "prepare"),
+        ("", "none", "prepare"),
+        ("allowed-endpoints: '${{ vars.HOSTS }}'", "", "not-imported"),
+        ("egress-policy: audit, policy: stored", "", "not-imported"),
+    ] {
+        let step = format!("{{uses: step-security/harden-runner@v2, with: {{{inputs}}}}}");
+        let created = import(&format!("\n  test: {{steps: [{step}, {{run: make}}]}}"));
+        assert_eq!(created.annotation("test", "tenon.dev/allowed-hosts"), hosts);
+        assert_eq!(created.steps("test")[0]["name"], first_step, "{inputs}");
+    }
+}
+
+#[test]
 fn a_matrix_fails_fast_unless_its_strategy_says_otherwise() {
     for (setting, expected) in [
         ("", json!("true")),

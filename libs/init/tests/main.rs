@@ -5,12 +5,14 @@
 mod accept;
 mod caches;
 mod calls;
+mod concurrency;
 mod conditions;
 mod detection;
 mod events;
 mod gaps;
 mod github;
 mod gitlab;
+mod gitlab_events;
 mod installers;
 mod limits;
 mod reuse;
@@ -72,13 +74,22 @@ impl Created {
 
     /// Returns the names of the tasks that `tenon run` starts without options.
     fn enabled(&self) -> Vec<&str> {
-        self.names().into_iter().filter(|name| self.task(name)["when"].is_null()).collect()
+        let holds =
+            |when: &Value| when["input"].as_str().unwrap().starts_with("$(params.trigger-runs-");
+        let runs =
+            |name: &&str| self.task(name)["when"].as_array().into_iter().flatten().all(holds);
+        self.names().into_iter().filter(runs).collect()
     }
 
     #[track_caller]
     fn task(&self, name: &str) -> &Value {
         let task = self.tasks.iter().find(|task| task["name"] == name);
         task.unwrap_or_else(|| panic!("no task {name} in\n{}", self.plan.pipeline))
+    }
+
+    /// Returns the PipelineRuns.
+    fn runs(&self) -> Vec<Value> {
+        self.plan.triggers.split("\n---\n").map(|text| parse_tree(text).unwrap()).collect()
     }
 
     fn image(&self, task: &str) -> &str {

@@ -1,11 +1,14 @@
 //! Tests of the events that start the pipeline from `tenon init`. They evaluate the generated
 //! condition in the same way as a cluster.
 
-use tenon_intake::as_code::{ChangedDefinitions, TriggerDecision, TriggerEvent, TriggerKind};
+use tenon_init::Origin;
+use tenon_intake::as_code::{
+    ChangedDefinitions, TriggerDecision, TriggerEvent, TriggerKind, is_run, run_name,
+};
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::load::{Severity, Source};
 
-use crate::{Created, create};
+use crate::{Created, create, try_create};
 
 const JOBS: &str = "jobs: {test: {steps: [{run: make test}]}}\n";
 
@@ -13,29 +16,43 @@ fn workflow(on: &str) -> Created {
     create(&[(".github/workflows/ci.yml", &format!("on: {on}\n{JOBS}"))])
 }
 
-/// Asserts which events start the pipeline. An event consists of `push` or `pull`, the target branch
-/// or tag, and the changed files. The prefix `no` means that it must not start the pipeline.
+/// Returns the names of the runs that an event starts. It consists of `push` or `pull`, the target
+/// branch or tag, and the changed files.
 #[track_caller]
-fn assert_events(created: &Created, events: &[&str]) {
+pub fn started_runs(created: &Created, description: &str) -> Vec<String> {
     let plan = &created.plan;
     let sources = [("triggers.yaml", &plan.triggers), ("pipeline.yaml", &plan.pipeline)]
         .map(|(name, text)| Source { name: name.to_owned(), text: text.as_str().into() });
     let loaded = tenon_intake::check(&sources, &FeatureFlags::default());
     let is_valid = loaded.diagnostics.iter().all(|it| it.severity != Severity::Error);
     assert!(is_valid, "{:?}", loaded.diagnostics);
+    let event = to_event(description);
+    let documents = &loaded.bundle.documents;
+    let changed = ChangedDefinitions::find(documents, &event, &|name| format!(".tekton/{name}"));
+    let runs = documents.iter().filter(|run| is_run(run));
+    let started = runs.filter(|run| changed.decide(run).unwrap() == TriggerDecision::Starts);
+    started.map(|run| run_name(run).to_owned()).collect()
+}
+
+pub fn to_event(description: &str) -> TriggerEvent {
+    let mut words = description.split(' ');
+    let is_push = words.next() == Some("push");
+    let kind = if is_push { TriggerKind::Push } else { TriggerKind::PullRequest };
+    let mut event = TriggerEvent::new(kind, words.next().unwrap());
+    event.source_branch = if is_push { event.target_branch.clone() } else { "topic".to_owned() };
+    std::sync::Arc::make_mut(&mut event.files).modified = words.map(str::to_owned).collect();
+    event
+}
+
+/// Asserts which events start the first pipeline. The prefix `no` means that one must not start it.
+#[track_caller]
+pub fn assert_events(created: &Created, events: &[&str]) {
+    let first = &created.runs()[0]["metadata"]["name"];
     for description in events {
+        let started = started_runs(created, description.trim_start_matches("no "));
+        let starts = started.iter().any(|name| first == name);
         let is_expected = !description.starts_with("no ");
-        let mut words = description.trim_start_matches("no ").split(' ');
-        let is_push = words.next() == Some("push");
-        let kind = if is_push { TriggerKind::Push } else { TriggerKind::PullRequest };
-        let mut event = TriggerEvent::new(kind, words.next().unwrap());
-        std::sync::Arc::make_mut(&mut event.files).modified = words.map(str::to_owned).collect();
-        let documents = &loaded.bundle.documents;
-        let changed =
-            ChangedDefinitions::find(documents, &event, &|name| format!(".tekton/{name}"));
-        let decision = changed.decide(&documents[0]).unwrap();
-        let starts = decision == TriggerDecision::Starts;
-        assert_eq!(starts, is_expected, "{description}\n{}", plan.triggers);
+        assert_eq!(starts, is_expected, "{description}\n{}", created.plan.triggers);
     }
 }
 
@@ -103,30 +120,53 @@ fn paths_that_could_never_match_start_runs_for_their_directory() {
 }
 
 #[test]
-fn the_filter_of_one_workflow_does_not_suppress_another() {
+fn each_workflow_keeps_its_own_events() {
     let backend = format!("on: {{push: {{branches: [main], paths: ['api/**']}}}}\n{JOBS}");
     let frontend = format!("on: {{push: {{branches: [next], paths-ignore: ['api/**']}}}}\n{JOBS}");
     let created = create(&[
         (".github/workflows/backend.yml", &backend),
         (".github/workflows/frontend.yml", &frontend),
+        (".github/workflows/review.yml", &format!("on: pull_request\n{JOBS}")),
         (".github/workflows/ship.yml", "on: push\njobs: {deploy: {steps: [{run: ./ship}]}}\n"),
     ]);
-    assert_events(&created, &["push main api/a", "push next web/a", "no push main web/a"]);
-    created.assert_note(".github/workflows/backend.yml:1", "also run for other events");
+    for (event, expected) in [
+        ("push main api/a web/a", "backend"),
+        ("push next api/a web/a", "frontend"),
+        ("push main web/a", ""),
+        ("pull main api/a .tekton/pipeline.yaml", "review"),
+    ] {
+        assert_eq!(started_runs(&created, event).join(" "), expected, "{event}");
+    }
+    assert_eq!(created.plan.gaps, []);
+    created.assert_note(".github/workflows/ship.yml:1", "none of its tasks is enabled");
 }
 
 #[test]
-fn a_filter_without_a_translation_starts_more_runs() {
+fn a_selected_workflow_gets_no_events_that_it_did_not_have() {
+    let file = ".github/workflows/by-hand.yml";
+    let text = format!("on: workflow_dispatch\n{JOBS}");
+    let created = try_create(&[(file, &text)], Origin::CiFiles(&[file.to_owned()])).unwrap();
+    assert_events(&created, &["no push main", "no pull main"]);
+}
+
+#[test]
+fn a_filter_without_a_translation_fails_the_tasks_before_their_commands() {
     for pattern in ["a\"b", "[z-a]", "?x", "{{ revision }}", "refs/heads/main"] {
         let created = workflow(&format!("{{push: {{branches-ignore: [main, '{pattern}']}}}}"));
         assert_events(&created, &["push main"]);
         created.assert_note(".github/workflows/ci.yml:1", "`branches-ignore` is ignored");
+        assert_eq!(created.steps("test")[0]["name"], "not-imported");
     }
     let many: Vec<String> =
         (0..150).map(|number| format!("packages/number-{number}/src/**/*")).collect();
     let created = workflow(&format!("{{pull_request: {{paths: {many:?}}}}}"));
     assert_events(&created, &["pull main README.md", "no push main"]);
     created.assert_note(".github/workflows/ci.yml:1", "too long");
+    for created in [created, workflow("{pull_request: {types: [opened]}}")] {
+        assert_eq!(created.steps("test")[0]["name"], "not-imported");
+        let accepted = tenon_init::accept(&created.plan.pipeline, &["all".to_owned()]).unwrap();
+        assert!(accepted.text.contains("make test") && !accepted.text.contains("not-imported"));
+    }
 }
 
 #[test]
@@ -150,19 +190,12 @@ jobs:
 }
 
 #[test]
-fn every_push_and_merge_request_starts_a_pipeline_from_gitlab() {
-    let root = "include: jobs.yml\nworkflow: {rules: [{if: $CI_COMMIT_BRANCH}]}\n";
-    let created = create(&[(".gitlab-ci.yml", root), ("jobs.yml", "test: {script: [make]}\n")]);
-    assert_events(&created, &["push topic", "push refs/tags/v1", "pull main"]);
-    created.assert_note(".gitlab-ci.yml:2", "every push and merge request");
-}
-
-#[test]
 fn omitted_jobs_and_pull_request_target_keep_their_events() {
     let own = format!("on: {{push: {{branches: [main]}}, pull_request_target: }}\n{JOBS}");
     let shared = "on: {push: {branches: [next]}}\njobs: {test: {uses: a/b/c.yml@v1}}";
     let created = create(&[(".github/workflows/a.yml", &own), (".github/workflows/b.yml", shared)]);
-    assert_events(&created, &["push main", "push next", "pull main", "no push topic"]);
+    assert_events(&created, &["push main", "no push next", "pull main", "no push topic"]);
+    assert_eq!(started_runs(&created, "push next"), ["b"]);
 }
 
 #[test]
@@ -209,5 +242,16 @@ fn a_service_only_ignores_the_services_that_it_does_not_use() {
     for text in ["join(dir, '..', 'web')", "from web import a", "parents[1] / \"web\""] {
         let created = create(&[("api/main.py", text), ("web/main.py", "")]);
         assert_events(&created, &["pull main web/main.py"]);
+    }
+}
+
+#[test]
+fn prettier_has_nothing_to_change() {
+    let created = workflow("[push, workflow_dispatch]");
+    for text in [&created.plan.pipeline, &created.plan.triggers] {
+        // Only comments and two plain fields are outside of the keys that Prettier ignores.
+        let outer = text.lines().filter(|line| !line.is_empty() && !line.starts_with(' '));
+        let outer: Vec<&str> = outer.skip_while(|line| line.starts_with('#')).skip(2).collect();
+        assert_eq!(outer, ["# prettier-ignore", "metadata:", "# prettier-ignore", "spec:"]);
     }
 }

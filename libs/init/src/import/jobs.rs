@@ -1,4 +1,4 @@
-//! Combines translated jobs into a pipeline: orders them, names their tasks, and merges the
+//! Combines translated jobs into pipelines: orders them, names their tasks, and merges the
 //! combinations of a matrix that run the same script.
 
 use std::collections::BTreeSet;
@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use tenon_tekton::budget::{Budget, Exceeded};
 
 use super::Location;
+use super::concurrency::Group;
 use super::guards::Guard;
 use super::limits::limit_note;
 use super::yaml::Node;
@@ -13,6 +14,7 @@ use crate::deployment::{may_be_check, runs_checks};
 use crate::pipeline::{
     Params, Pipeline, SkippedTask, Task, When, param_reference, reserve_name, to_name,
 };
+use crate::triggers::Start;
 use crate::{Note, TaskOrigin, codes};
 
 /// Maximum number of jobs in a file.
@@ -21,6 +23,15 @@ pub const MAX_JOBS: usize = 500;
 const CONDITION_BYTES: usize = 256;
 /// The name of the param for the image, if the combinations of a matrix use different images.
 pub const IMAGE_PARAM: &str = "image";
+/// The name of the param that distinguishes combinations whose other params are equal.
+const ROW_PARAM: &str = "matrix-row";
+
+/// A translated CI file.
+pub struct CiFile {
+    /// The jobs in dependency order.
+    pub jobs: Vec<Job>,
+    pub start: Start,
+}
 
 #[derive(Debug, Default)]
 pub struct Job {
@@ -32,6 +43,11 @@ pub struct Job {
     pub after: Vec<String>,
     pub disabled: Option<Disabled>,
     pub guard: Option<Guard>,
+    /// The param that the guard reads, with its value in the PipelineRun.
+    pub condition_param: Option<(String, String)>,
+    pub group: Option<Group>,
+    /// Maximum number of combinations that run at the same time.
+    pub max_parallel: Option<usize>,
     /// True if the guard skips the job in a run without an event.
     pub needs_event: bool,
     /// True if the job also runs if a guard skips a job that it needs.
@@ -58,6 +74,9 @@ pub enum Disabled {
 /// The reason for not running a job or step that the CI system skips for a feature branch, but may
 /// run for another push or pull request.
 pub const ONLY_FOR_SOME_EVENTS: &str = "it runs only for some branches, tags or pull requests";
+
+/// The reason for not running a job for which [`may_run_undecided`] is false.
+pub const UNKNOWN_CONDITION: &str = "it depends on a condition that cannot be evaluated";
 
 /// The reasons for skipping a job that needs another operating system. They are not gaps.
 pub const NEEDS_WINDOWS: &str = "it needs Windows";
@@ -87,11 +106,22 @@ impl Job {
     }
 }
 
+fn has_check_command(job: &Node) -> bool {
+    let steps = job.items_of("steps").into_iter().filter_map(|step| step.text_of("run"));
+    steps.chain(job.texts_of("script")).any(runs_checks)
+}
+
 /// Returns whether the names or commands of a job suggest that it checks the project.
 pub fn seems_to_check(id: &str, job: &Node) -> bool {
-    let steps = job.items_of("steps").into_iter().filter_map(|step| step.text_of("run"));
-    let mut scripts = steps.chain(job.texts_of("script"));
-    may_be_check(id) || job.text_of("name").is_some_and(may_be_check) || scripts.any(runs_checks)
+    may_be_check(id) || job.text_of("name").is_some_and(may_be_check) || has_check_command(job)
+}
+
+/// Returns whether a job may run although its CI system might skip it. Skipping a check hides
+/// failures, but any other job can cause damage. `is_likely` is true if the condition probably holds
+/// for an ordinary change.
+pub fn may_run_undecided(id: &str, job: &Node, has_secrets: bool, is_likely: bool) -> bool {
+    let signs = [seems_to_check(id, job), !has_secrets, is_likely];
+    has_check_command(job) || signs.into_iter().filter(|sign| *sign).count() >= 2
 }
 
 impl Disabled {
@@ -207,16 +237,17 @@ struct AddedJob<'a> {
     needs_event: bool,
 }
 
-/// Creates a pipeline from the sorted jobs of several files.
-pub fn create_pipeline(
-    files: &[Vec<Job>],
+/// Creates a pipeline for each file. The names of their tasks are distinct, for `tenon run --task`.
+pub fn create_pipelines(
+    files: &[CiFile],
     notes: &mut Vec<Note>,
     budget: &Budget,
-) -> Result<Pipeline, Note> {
-    let mut pipeline = Pipeline::default();
+) -> Result<Vec<Pipeline>, Note> {
+    let mut pipelines = Vec::new();
     let mut names = BTreeSet::new();
-    let job_count: usize = files.iter().map(Vec::len).sum();
-    for jobs in files {
+    let job_count: usize = files.iter().map(|file| file.jobs.len()).sum();
+    for CiFile { jobs, start } in files {
+        let mut pipeline = Pipeline { start: Some(start.clone()), ..Pipeline::default() };
         let mut added: Vec<AddedJob<'_>> = Vec::new();
         for job in jobs {
             let is_needed = |other: &AddedJob<'_>| job.needs.iter().any(|id| id == other.id);
@@ -234,7 +265,13 @@ pub fn create_pipeline(
             let values: usize = job.variants.iter().map(|variant| variant.values.len()).sum();
             budget.charge_operations(values.saturating_pow(2)).map_err(exceeded)?;
             let name = base_name(job, files);
-            let mut tasks = merge_variants(&name, &job.variants);
+            let batches = job.variants.chunks(job.max_parallel.unwrap_or(usize::MAX).max(1));
+            let (batch_numbers, mut tasks): (Vec<usize>, Vec<Task>) = (batches.enumerate())
+                .flat_map(|(number, batch)| {
+                    let tasks = merge_variants(&name, batch, &job.variants);
+                    tasks.into_iter().map(move |task| (number, task))
+                })
+                .unzip();
             let guarding = added.iter().filter(|other| is_needed(other) && !job.runs_after_skip);
             let needs_event = job.needs_event || guarding.clone().any(|other| other.needs_event);
             let mut when = collect_conditions(guarding, budget).map_err(exceeded)?;
@@ -243,7 +280,9 @@ pub fn create_pipeline(
             // In the worst case, each name that is in use is tried.
             let new_names = tasks.len() + job.omissions.len();
             budget.charge_operations(64 * names.len() * new_names).map_err(exceeded)?;
-            for task in &mut tasks {
+            // Each batch waits for the previous one.
+            let mut batch_names: Vec<Vec<String>> = Vec::new();
+            for (task, number) in tasks.iter_mut().zip(batch_numbers) {
                 task.name = reserve_name(&task.name, &mut names);
                 task.run_after.clone_from(&run_after);
                 task.when.clone_from(&when);
@@ -251,7 +290,11 @@ pub fn create_pipeline(
                 describe_task(task, job, disabled.as_ref(), &mut pipeline, notes);
                 let guard = job.guard.as_ref();
                 pipeline.tasks.extend(guard.and_then(|guard| guard.apply(task, &mut names)));
+                batch_names.resize(number + 2, Vec::new());
+                task.run_after.extend_from_slice(&batch_names[number]);
+                batch_names[number + 1].push(task.name.clone());
             }
+            pipeline.condition_params.extend(job.condition_param.clone());
             pipeline.skipped.extend(skipped_tasks(job, &name, &mut names));
             if let Some(task) = tasks.first() {
                 when.clone_from(&task.when);
@@ -272,8 +315,9 @@ pub fn create_pipeline(
             });
             pipeline.tasks.extend(tasks);
         }
+        pipelines.push(pipeline);
     }
-    Ok(pipeline)
+    Ok(pipelines)
 }
 
 /// Returns the distinct conditions of some jobs.
@@ -389,32 +433,30 @@ fn describe_task(
 
 /// Returns the task name for a job. It is prefixed with the file name if another file has a job
 /// with the same ID.
-fn base_name(job: &Job, files: &[Vec<Job>]) -> String {
-    let namesakes = files.iter().flatten().filter(|it| it.id == job.id && !it.variants.is_empty());
+fn base_name(job: &Job, files: &[CiFile]) -> String {
+    let jobs = files.iter().flat_map(|file| &file.jobs);
+    let namesakes = jobs.filter(|it| it.id == job.id && !it.variants.is_empty());
     let file = job.location.file.rsplit('/').next().unwrap_or_default();
     let stem = file.rsplit_once('.').map_or(file, |(stem, _)| stem);
     let is_ambiguous = namesakes.count() > 1 && stem != job.id;
     to_name(&if is_ambiguous { format!("{stem} {}", job.id) } else { job.id.clone() }, "job")
 }
 
-/// Merges a job's matrix variants into tasks. Variants that differ only in params and image share
-/// one task.
-fn merge_variants(name: &str, variants: &[Variant]) -> Vec<Task> {
+/// Merges a batch of a job's matrix variants into tasks. Variants that differ only in params and
+/// image share one task, in which each of them has a row.
+fn merge_variants(name: &str, batch: &[Variant], variants: &[Variant]) -> Vec<Task> {
     let mut groups: Vec<(Task, Vec<&Variant>)> = Vec::new();
-    for variant in variants {
+    for variant in batch {
         let task = Task { image: param_reference(IMAGE_PARAM), ..variant.task.clone() };
         match groups.iter_mut().find(|(other, _)| *other == task) {
             Some((_, members)) => members.push(variant),
             None => groups.push((task, vec![variant])),
         }
     }
-    let is_split = groups.len() > 1;
+    let is_split = groups.len() > 1 || batch.len() < variants.len();
     let tasks = groups.into_iter().map(|(mut task, members)| {
-        for params in members.iter().map(|variant| variant.used_params()) {
-            if !task.matrix.contains(&params) {
-                task.matrix.push(params);
-            }
-        }
+        task.matrix = members.iter().map(|variant| variant.used_params()).collect();
+        number_equal_rows(&mut task.matrix);
         inline_constant_params(&mut task);
         let is_shared_by =
             |value: &String, others: &[&Variant]| others.iter().all(|it| it.values.contains(value));
@@ -429,6 +471,17 @@ fn merge_variants(name: &str, variants: &[Variant]) -> Vec<Task> {
         Task { name: to_name(&words.join(" "), "job"), ..task }
     });
     tasks.collect()
+}
+
+/// Adds a param with the number of each row if some rows are equal, because each must run.
+fn number_equal_rows(matrix: &mut [Params]) {
+    if matrix.iter().collect::<BTreeSet<_>>().len() < matrix.len() {
+        let mut used = matrix.iter().flat_map(Params::keys).cloned().collect();
+        let name = reserve_name(ROW_PARAM, &mut used);
+        for (number, params) in (1_usize..).zip(matrix) {
+            params.insert(name.clone(), number.to_string());
+        }
+    }
 }
 
 /// Inlines each param that has the same value in all matrix combinations.

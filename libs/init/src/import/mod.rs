@@ -1,4 +1,4 @@
-//! Translates the files of other CI systems into a pipeline.
+//! Translates the files of other CI systems into pipelines.
 //!
 //! Each job becomes a task that runs all its commands in one container, because only the workspaces
 //! of a Tekton task outlive a step, and jobs rely on the programs that their earlier commands have
@@ -9,6 +9,7 @@
 //! a difference that cannot make a failing job succeed.
 
 mod caches;
+pub mod concurrency;
 pub mod exchange;
 mod github;
 mod gitlab;
@@ -27,9 +28,10 @@ pub(crate) mod yaml;
 use crate::deployment::may_be_check;
 use crate::pipeline::{Pipeline, VARIABLE_MARK};
 use crate::project::Project;
+use crate::triggers::Start;
 use crate::{Note, codes};
 pub(crate) use github::is_only_scheduled;
-use jobs::{Disabled, Job};
+use jobs::{CiFile, Disabled, Job};
 use limits::limit_note;
 pub(crate) use unknown_variables::JobVariables;
 
@@ -69,15 +71,15 @@ impl Note {
     }
 }
 
-/// Translates the CI files of a project into a pipeline. Returns `None` if no job runs by default.
+/// Translates each CI file of a project into a pipeline. Returns none if no job runs by default.
 ///
 /// GitHub Actions workflows take precedence. The GitLab file is only used if they have no job that
-/// runs by default. `gaps` receives the gaps that belong to no task.
+/// runs by default. `gaps` receives the gaps that belong to no pipeline.
 pub fn import_project(
     project: &Project<'_>,
     notes: &mut Vec<Note>,
     gaps: &mut Vec<Note>,
-) -> Option<Pipeline> {
+) -> Vec<Pipeline> {
     let is_workflow = |path: &&str| {
         let is_yaml = path.ends_with(".yml") || path.ends_with(".yaml");
         is_yaml && path.rsplit_once('/').is_some_and(|(parent, _)| parent == GITHUB_DIRECTORY)
@@ -88,36 +90,37 @@ pub fn import_project(
         let mut translated = Vec::new();
         for file in files {
             match translate_file(project, file, false, notes, gaps) {
-                Ok(jobs) => translated.push(jobs),
+                Ok(file) => translated.push(file),
                 Err(error) => gaps.push(error),
             }
         }
         let mut task_notes = Vec::new();
-        let mut pipeline =
-            match jobs::create_pipeline(&translated, &mut task_notes, &project.budget) {
-                Ok(pipeline) => pipeline,
-                Err(error) => {
-                    gaps.push(error);
-                    return None;
-                }
-            };
-        gaps.append(&mut pipeline.gaps);
-        if pipeline.tasks.iter().any(|task| !task.is_disabled && !task.is_secondary) {
+        let pipelines = match jobs::create_pipelines(&translated, &mut task_notes, &project.budget)
+        {
+            Ok(pipelines) => pipelines,
+            Err(error) => {
+                gaps.push(error);
+                return Vec::new();
+            }
+        };
+        let mut tasks = pipelines.iter().flat_map(|pipeline| &pipeline.tasks);
+        if tasks.any(|task| !task.is_disabled && !task.is_secondary) {
             notes.extend(task_notes);
             if files == &workflows && !gitlab.is_empty() {
                 let message = "the file is not imported, because the project also uses GitHub Actions; select it with --from";
                 gaps.push(Location::start_of(GITLAB_FILE).note(codes::INIT_FILE, message));
             }
-            return Some(pipeline);
+            return pipelines;
         }
+        gaps.extend(pipelines.into_iter().flat_map(|pipeline| pipeline.gaps));
         // The disabled tasks are not written, so they cannot be enabled.
         gaps.retain(|gap| gap.code != codes::INIT_DISABLED);
-        notes.extend(translated.iter().flatten().flat_map(|job| job.gaps.iter().cloned()));
-        for job in translated.iter().flatten() {
+        for job in translated.iter().flat_map(|file| &file.jobs) {
+            notes.extend(job.gaps.iter().cloned());
             report_unused_job(job, notes, gaps);
         }
     }
-    None
+    Vec::new()
 }
 
 /// Reports a job of a CI file that is not used, because none of its jobs runs by default.
@@ -154,14 +157,14 @@ pub fn import_files(
     files: &[String],
     notes: &mut Vec<Note>,
     gaps: &mut Vec<Note>,
-) -> Result<Pipeline, Vec<Note>> {
+) -> Result<Vec<Pipeline>, Vec<Note>> {
     let translated = files.iter().map(|file| translate_file(project, file, true, notes, gaps));
     let translated: Vec<_> = translated.collect::<Result<_, _>>().map_err(|error| vec![error])?;
-    let mut pipeline =
-        jobs::create_pipeline(&translated, notes, &project.budget).map_err(|error| vec![error])?;
-    gaps.append(&mut pipeline.gaps);
-    if pipeline.tasks.is_empty() {
+    let pipelines =
+        jobs::create_pipelines(&translated, notes, &project.budget).map_err(|error| vec![error])?;
+    if pipelines.iter().all(|pipeline| pipeline.tasks.is_empty()) {
         notes.append(gaps);
+        notes.extend(pipelines.into_iter().flat_map(|pipeline| pipeline.gaps));
         let message = "the file contains no job that can be translated";
         notes.extend(
             files.iter().map(|file| Location::start_of(file).note(codes::INIT_NO_JOBS, message)),
@@ -169,25 +172,26 @@ pub fn import_files(
         notes.dedup();
         return Err(std::mem::take(notes));
     }
-    Ok(pipeline)
+    Ok(pipelines)
 }
 
-/// Translates the jobs of a CI file and returns them in dependency order. `is_selected` is true if
-/// the user selected the file explicitly.
+/// Translates a CI file. `is_selected` is true if the user selected the file explicitly.
 fn translate_file(
     project: &Project<'_>,
     file: &str,
     is_selected: bool,
     notes: &mut Vec<Note>,
     gaps: &mut Vec<Note>,
-) -> Result<Vec<Job>, Note> {
+) -> Result<CiFile, Note> {
     let root = read_ci_file(project, file)?;
     let location = root.location.clone();
     let (earlier_notes, earlier_gaps) = (notes.len(), gaps.len());
+    let mut start = Start::new(project, file, &root);
     let jobs = if root.is_workflow() {
+        start.group = github::find_group(project, &root, &root, "");
         github::translate(project, &root, is_selected, notes)
     } else {
-        gitlab::translate(project, root, notes, gaps)
+        gitlab::translate(project, root, &mut start, notes, gaps)
     };
     if let Err(exceeded) = project.budget.charge_operations(1) {
         // The translation has ended early, so its notes can be wrong.
@@ -195,5 +199,7 @@ fn translate_file(
         gaps.truncate(earlier_gaps);
         return Err(limit_note(exceeded, &location));
     }
-    jobs
+    let mut jobs = jobs?;
+    start.group = concurrency::select_group(start.group.as_ref(), &mut jobs);
+    Ok(CiFile { jobs, start })
 }

@@ -1,36 +1,32 @@
 //! Translates the key `on` of a GitHub Actions workflow.
 
-use super::{PULL_REQUEST, PUSH, Trigger, filter};
+use super::{Condition, PULL_REQUEST, PUSH, Start, TAG_PREFIX, Trigger, filter};
 use crate::import::yaml::Node;
 use crate::{Note, codes};
 
-/// The prefix that distinguishes tags from branches in the variable `target_branch`.
-const TAG_PREFIX: &str = "refs/tags/";
 /// The activities of a pull request that start runs in Tenon.
 const PULL_REQUEST_TYPES: [&str; 3] = ["opened", "synchronize", "reopened"];
-/// The condition for more changed files than GitHub compares. They bypass the path filters.
-const TOO_MANY_CHANGES: &str = "size(files.all) > 300";
 /// The first and the last value of each field of a cron expression.
 const CRON_RANGES: [(&str, u32); 5] = [("0", 59), ("0", 23), ("1", 31), ("1", 12), ("0", 7)];
 
 /// Returns the triggers of a workflow for pushes and pull requests, and adds a note for each other
 /// except for schedules.
-pub fn translate(root: &Node, notes: &mut Vec<Note>) -> Vec<Trigger> {
+pub fn translate(root: &Node, start: &mut Start) -> Vec<Trigger> {
     let listed = root.items_of("on").into_iter().filter_map(|node| Some((node.text()?, node)));
     let configured = root.entries_of("on").iter().map(|(name, node)| (name.as_str(), node));
     let mut triggers = Vec::new();
     for (name, node) in listed.chain(configured) {
         match name {
-            "push" => triggers.extend(translate_push(node, notes)),
+            "push" => triggers.extend(translate_push(node, start)),
             "pull_request" | "pull_request_target" => {
-                triggers.extend(translate_pull_request(node, notes));
+                triggers.extend(translate_pull_request(node, start));
             }
             "schedule" if !node.items().is_empty() => {}
             _ => {
                 let message = format!(
                     "the trigger `{name}` is dropped; only pushes, pull requests and schedules start the pipeline"
                 );
-                notes.push(node.location.note(codes::INIT_EVENT, message));
+                start.notes.push(node.location.note(codes::INIT_EVENT, message));
             }
         }
     }
@@ -82,11 +78,10 @@ fn translate_cron(cron: &str) -> String {
     fields.iter().enumerate().map(translate).collect::<Vec<_>>().join(" ").to_ascii_uppercase()
 }
 
-/// Returns whether the workflows test the merge of a pull request. On GitHub, they do so unless a
+/// Returns whether a workflow tests the merge of a pull request. On GitHub, it does so unless a
 /// checkout selects the head. Adds a note for each such checkout if other jobs need the merge.
-pub fn needs_merge(roots: &[Node], notes: &mut Vec<Note>) -> bool {
-    let workflows = roots.iter().filter(|root| root.is_workflow());
-    let jobs = workflows.flat_map(|root| root.entries_of("jobs"));
+pub fn needs_merge(root: &Node, notes: &mut Vec<Note>) -> bool {
+    let jobs = root.entries_of("jobs").iter().filter(|_| root.is_workflow());
     let is_checkout = |step: &&Node| {
         step.text_of("uses")
             .is_some_and(|action| action.to_ascii_lowercase().starts_with("actions/checkout@"))
@@ -106,9 +101,9 @@ pub fn needs_merge(roots: &[Node], notes: &mut Vec<Note>) -> bool {
     true
 }
 
-fn translate_push(event: &Node, notes: &mut Vec<Note>) -> Vec<Trigger> {
+fn translate_push(event: &Node, start: &mut Start) -> Vec<Trigger> {
     let has_filter = |key: &str| find_filter(event, key).is_some();
-    let paths = translate_paths(event, notes);
+    let paths = translate_paths(event, start);
     if !has_filter("branches") && !has_filter("tags") && paths.is_none() {
         return vec![Trigger::unfiltered(PUSH)];
     }
@@ -116,7 +111,7 @@ fn translate_push(event: &Node, notes: &mut Vec<Note>) -> Vec<Trigger> {
     let mut triggers = Vec::new();
     // A filter for only one kind of ref excludes the other kind.
     if has_filter("branches") || !has_filter("tags") {
-        let refs = match translate_filter(event, "branches", "target_branch", "", notes) {
+        let refs = match translate_filter(event, "branches", "target_branch", "", start) {
             Some(names) if filter::is_list_of_names(&names) => names,
             Some(patterns) => format!("!{is_tag} && {patterns}"),
             None => format!("!{is_tag}"),
@@ -124,7 +119,7 @@ fn translate_push(event: &Node, notes: &mut Vec<Note>) -> Vec<Trigger> {
         triggers.push(Trigger { event: PUSH, refs: Some(refs), paths });
     }
     if has_filter("tags") || !has_filter("branches") {
-        let refs = match translate_filter(event, "tags", "target_branch", TAG_PREFIX, notes) {
+        let refs = match translate_filter(event, "tags", "target_branch", TAG_PREFIX, start) {
             Some(patterns) => format!("{is_tag} && {patterns}"),
             None => is_tag,
         };
@@ -134,7 +129,7 @@ fn translate_push(event: &Node, notes: &mut Vec<Note>) -> Vec<Trigger> {
     triggers
 }
 
-fn translate_pull_request(event: &Node, notes: &mut Vec<Note>) -> Option<Trigger> {
+fn translate_pull_request(event: &Node, start: &mut Start) -> Option<Trigger> {
     let types = event.texts_of("types");
     let (kept, dropped): (Vec<&str>, Vec<&str>) =
         types.iter().copied().partition(|name| PULL_REQUEST_TYPES.contains(name));
@@ -143,19 +138,27 @@ fn translate_pull_request(event: &Node, notes: &mut Vec<Note>) -> Option<Trigger
             "the trigger `pull_request` is dropped for the types {}; only new pull requests and commits start the pipeline",
             dropped.join(", ")
         );
-        notes.push(event.get("types").unwrap_or(event).location.note(codes::INIT_EVENT, message));
+        start
+            .notes
+            .push(event.get("types").unwrap_or(event).location.note(codes::INIT_EVENT, message));
+    }
+    if !kept.is_empty() && !kept.contains(&"synchronize") {
+        let message = "the filter `types` is ignored, so each new commit of a pull request starts the pipeline";
+        start
+            .gaps
+            .push(event.get("types").unwrap_or(event).location.note(codes::INIT_EVENT, message));
     }
     (types.is_empty() || !kept.is_empty()).then(|| Trigger {
         event: PULL_REQUEST,
-        refs: translate_filter(event, "branches", "target_branch", "", notes),
-        paths: translate_paths(event, notes),
+        refs: translate_filter(event, "branches", "target_branch", "", start),
+        paths: translate_paths(event, start),
     })
 }
 
 /// Returns the condition for the changed files.
-fn translate_paths(event: &Node, notes: &mut Vec<Note>) -> Option<String> {
-    let is_match = translate_filter(event, "paths", "path", "", notes)?;
-    Some(format!("({TOO_MANY_CHANGES}\n  || files.all.exists(path, {is_match}))"))
+fn translate_paths(event: &Node, start: &mut Start) -> Option<String> {
+    let is_match = translate_filter(event, "paths", "path", "", start)?;
+    Some(format!("({}\n  || files.all.exists(path, {is_match}))", Condition::too_many_changes()))
 }
 
 /// Rewrites a pattern such as `./api/**` or `api/`, which matches no path that Git lists. Its tests
@@ -178,16 +181,17 @@ fn translate_filter(
     name: &str,
     variable: &str,
     prefix: &str,
-    notes: &mut Vec<Note>,
+    start: &mut Start,
 ) -> Option<String> {
     let key = find_filter(event, name)?;
     let repair = |text: &str| if key == "paths" { repair_path(text) } else { text.to_owned() };
     let patterns: Vec<String> = event.texts_of(&key).into_iter().map(repair).collect();
     let patterns: Vec<&str> = patterns.iter().map(String::as_str).collect();
     let Some(condition) = filter::to_condition(&patterns, variable, prefix) else {
-        let message =
-            format!("the filter `{key}` is ignored, because its patterns cannot be translated");
-        notes.push(event.get(&key).unwrap_or(event).location.note(codes::INIT_EVENT, message));
+        let message = format!(
+            "the filter `{key}` is ignored, so the pipeline starts for all {name}; its patterns cannot be translated"
+        );
+        start.gaps.push(event.get(&key).unwrap_or(event).location.note(codes::INIT_EVENT, message));
         return None;
     };
     Some(if key == name { condition } else { format!("!({condition})") })

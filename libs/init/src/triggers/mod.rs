@@ -1,26 +1,28 @@
-//! Creates the PipelineRun that starts the generated Pipeline for pushes, pull requests and schedules.
+//! Creates the PipelineRun that starts a generated Pipeline for pushes, pull requests and schedules.
 //!
-//! All CI files become one Pipeline, so the run starts if any of the files would have started. A
-//! filter that cannot be translated exactly is omitted. This starts more runs, but never fewer.
+//! A filter that cannot be translated exactly is omitted. This would start more runs, so it is a gap
+//! that blocks all tasks of the Pipeline.
 
+mod condition;
 mod filter;
 mod github;
 
-use std::collections::BTreeSet;
-
+pub use condition::Condition;
 pub use filter::is_plain_name;
 pub use github::translate_schedules;
 
 use crate::detect::services::Service;
+use crate::import::concurrency::Group;
 use crate::import::yaml::{Node, Value};
-use crate::import::{GITHUB_DIRECTORY, GITLAB_FILE};
 use crate::pipeline::Pipeline;
 use crate::project::Project;
-use crate::render::quote;
-use crate::{Note, Origin, codes};
+use crate::render::{KEEP_FORMAT, SCHEMA_COMMENT, quote};
+use crate::{Note, codes};
 
-/// Maximum length of the condition in bytes. Tenon evaluates expressions of up to 4 KiB.
-const MAX_CONDITION_BYTES: usize = 4_000;
+/// Maximum length of a condition in bytes. Tenon evaluates expressions of up to 4 KiB.
+pub const MAX_CONDITION_BYTES: usize = 4_000;
+/// The prefix that distinguishes tags from branches in the variable `target_branch`.
+pub const TAG_PREFIX: &str = "refs/tags/";
 /// The number of commits that GitLab fetches by default.
 const GITLAB_DEPTH: u32 = 20;
 /// The explanation at the start of a file with only one run.
@@ -46,8 +48,8 @@ pub const EVENT_PARAMS: [(&str, &str); 6] = [
 ];
 
 /// A kind of event with its filters. Each field is a CEL condition.
-#[derive(Clone, PartialEq)]
-struct Trigger {
+#[derive(Clone, Debug, PartialEq)]
+pub struct Trigger {
     event: &'static str,
     refs: Option<String>,
     paths: Option<String>,
@@ -58,57 +60,109 @@ impl Trigger {
         Trigger { event, refs: None, paths: None }
     }
 
+    /// Returns the triggers for the conditions of pushed branches, pushed tags and pull requests.
+    pub fn from_conditions(branch: Condition, tag: Condition, request: Condition) -> Vec<Trigger> {
+        let is_tag = Condition::Cel(format!("target_branch.startsWith({TAG_PREFIX:?})"));
+        let conditions = [(PUSH, is_tag.choose(tag, branch)), (PULL_REQUEST, request)];
+        let triggers = conditions.into_iter().filter_map(|(event, condition)| match condition {
+            Condition::Constant(starts) => starts.then(|| Trigger::unfiltered(event)),
+            Condition::Cel(refs) => Some(Trigger { event, refs: Some(refs), paths: None }),
+        });
+        triggers.collect()
+    }
+
     fn condition(&self) -> String {
         let filters = self.refs.iter().chain(&self.paths).map(String::as_str);
         [self.event].into_iter().chain(filters).collect::<Vec<_>>().join(" && ")
     }
 }
 
-/// Returns the PipelineRun as YAML, and adds notes about the triggers that it omits or changes.
-pub fn create_run(
-    project: &Project<'_>,
-    origin: Origin<'_>,
-    pipeline: &Pipeline,
-    notes: &mut Vec<Note>,
-) -> String {
-    let mut triggers = Vec::new();
-    let mut roots = Vec::new();
-    for file in find_ci_files(project, origin, pipeline) {
-        match crate::import::read_ci_file(project, file) {
-            Ok(root) => roots.push(root),
-            Err(error) => {
-                triggers.extend([PUSH, PULL_REQUEST].map(Trigger::unfiltered));
-                notes.push(error);
+/// How the Pipeline of a CI file starts.
+#[derive(Clone, Debug, Default)]
+pub struct Start {
+    pub file: String,
+    triggers: Vec<Trigger>,
+    /// The lines of the annotation `tenon.dev/schedule`.
+    schedules: Vec<String>,
+    /// The value of the annotation `tenon.dev/checkout`.
+    checkout: String,
+    pub group: Option<Group>,
+    pub notes: Vec<Note>,
+    /// The filters that are omitted.
+    pub gaps: Vec<Note>,
+}
+
+impl Start {
+    /// Reads the settings of a CI file. For GitLab, the caller must set the triggers.
+    pub fn new(project: &Project<'_>, file: &str, root: &Node) -> Start {
+        let mut start = Start { file: file.to_owned(), ..Start::default() };
+        start.checkout = describe_checkout(project, root, &mut start.notes);
+        start.schedules = github::translate_schedules(root, &mut start.notes);
+        if root.is_workflow() {
+            let triggers = github::translate(root, &mut start);
+            start.set_triggers(triggers, root.get("on").unwrap_or(root));
+        }
+        start
+    }
+
+    /// Sets the triggers, without the filters that make the condition too long. `node` defines them.
+    pub fn set_triggers(&mut self, mut triggers: Vec<Trigger>, node: &Node) {
+        let is_too_long = |triggers: &[Trigger]| combine(triggers).len() > MAX_CONDITION_BYTES;
+        if is_too_long(&triggers) {
+            triggers.iter_mut().for_each(|trigger| trigger.paths = None);
+            let mut filters = "paths";
+            if is_too_long(&triggers) {
+                triggers.iter_mut().for_each(|trigger| trigger.refs = None);
+                filters = "branches, tags and paths";
             }
+            let message = format!(
+                "the pipeline starts for all {filters}, because the filters are too long for one condition"
+            );
+            self.gaps.push(node.location.note(codes::INIT_EVENT, message));
         }
+        self.triggers = triggers;
     }
-    let translated: Vec<Vec<Trigger>> = roots.iter().map(|root| translate(root, notes)).collect();
-    triggers.extend(translated.iter().flatten().cloned());
-    let schedules: Vec<Vec<String>> =
-        roots.iter().map(|root| github::translate_schedules(root, notes)).collect();
-    let all_schedules: BTreeSet<&String> = schedules.iter().flatten().collect();
-    if triggers.is_empty() && all_schedules.is_empty() {
-        triggers.extend(default_triggers(project));
+
+    /// Returns a value that is larger if more of the ordinary changes start the Pipeline.
+    pub fn breadth(&self) -> [bool; 3] {
+        let has = |test: fn(&Trigger) -> bool| self.triggers.iter().any(test);
+        [
+            has(|trigger| trigger.event == PULL_REQUEST && trigger.paths.is_none()),
+            has(|trigger| trigger.event == PULL_REQUEST),
+            has(|trigger| trigger.event == PUSH),
+        ]
     }
-    for ((root, own), own_schedules) in roots.iter().zip(&translated).zip(&schedules) {
-        let location = &root.get("on").unwrap_or(root).location;
-        let is_covered = |other: &Trigger| {
-            own.contains(other) || own.contains(&Trigger::unfiltered(other.event))
-        };
-        let has_all_schedules = all_schedules.iter().all(|line| own_schedules.contains(line));
-        if !triggers.iter().all(is_covered) || !has_all_schedules {
-            let message = "the jobs of this file now also run for other events, because all tasks share the condition in .tekton/triggers.yaml";
-            notes.push(location.note(codes::INIT_EVENT, message));
-        }
+}
+
+/// Returns the PipelineRun as YAML.
+pub fn create_run(project: &Project<'_>, pipeline: &Pipeline) -> String {
+    let Some(start) = &pipeline.start else {
+        return render(
+            &describe_condition(&combine(&default_triggers(project))),
+            "source",
+            pipeline,
+        );
+    };
+    let condition = combine(&start.triggers);
+    let mut annotations = String::new();
+    if pipeline.is_idle() && !condition.is_empty() {
+        annotations
+            .push_str("    # No task is enabled. After you enable one, remove `false &&`.\n");
+        annotations += &describe_condition(&format!("false && ({condition})"));
+    } else if !condition.is_empty() {
+        annotations = describe_condition(&condition);
+    } else if start.schedules.is_empty() || pipeline.is_idle() {
+        annotations = describe_condition("false");
     }
-    let mut condition = combine(&triggers);
-    if condition.len() > MAX_CONDITION_BYTES {
-        let unfiltered = triggers.iter().map(|trigger| Trigger::unfiltered(trigger.event));
-        condition = combine(&unfiltered.collect::<Vec<_>>());
-        let message = "the filters for branches, tags and paths are ignored, because they are too long for one condition";
-        notes.extend(roots.first().map(|root| root.location.note(codes::INIT_EVENT, message)));
+    if !start.schedules.is_empty() {
+        let indent = if pipeline.is_idle() { "    # " } else { "    " };
+        annotations.extend([indent, "tenon.dev/schedule: |\n"]);
+        annotations.extend(start.schedules.iter().flat_map(|line| [indent, "  ", line, "\n"]));
     }
-    render(&condition, &all_schedules, &describe_checkout(project, &roots, notes), pipeline)
+    for (name, value) in start.group.iter().flat_map(Group::annotations) {
+        annotations += &format!("    {name}: {}\n", quote(value));
+    }
+    render(&annotations, &start.checkout, pipeline)
 }
 
 /// Returns the PipelineRun for one service of a monorepo as YAML.
@@ -120,7 +174,7 @@ pub fn create_service_run(project: &Project<'_>, service: &Service) -> String {
         format!("({})\n&& files.all.exists(path,{})", events.replace('\n', " "), tests.join(" &&"));
     let is_filtered = !tests.is_empty() && filtered.len() <= MAX_CONDITION_BYTES;
     let condition = if is_filtered { &filtered } else { &events };
-    render(condition, &BTreeSet::new(), "source", &service.pipeline)
+    render(&describe_condition(condition), "source", &service.pipeline)
 }
 
 /// Returns the triggers for pushes to the main branch, and for pull requests.
@@ -129,50 +183,8 @@ fn default_triggers(project: &Project<'_>) -> [Trigger; 2] {
     [Trigger { event: PUSH, refs, paths: None }, Trigger::unfiltered(PULL_REQUEST)]
 }
 
-/// Returns the CI files from which the tasks were created. Files whose tasks are all disabled are
-/// omitted, because their events would start runs that check nothing.
-fn find_ci_files<'a>(
-    project: &Project<'_>,
-    origin: Origin<'a>,
-    pipeline: &'a Pipeline,
-) -> Vec<&'a str> {
-    let enabled = pipeline.found.iter().filter(|task| task.enabled);
-    let mut used: Vec<&str> = enabled.map(|task| task.file.as_str()).collect();
-    used.retain(|file| file.ends_with(".yml") || file.ends_with(".yaml"));
-    // The task that reports an omitted job must also run for the events of that job.
-    let omitted = pipeline.gaps.iter().filter(|gap| gap.code == codes::INIT_JOB);
-    used.extend(
-        omitted.map(|gap| gap.file.as_str()).filter(|file| file.contains(GITHUB_DIRECTORY)),
-    );
-    used.sort_unstable();
-    used.dedup();
-    let is_workflow = |file: &&str| file.contains(GITHUB_DIRECTORY);
-    match origin {
-        Origin::BuildFiles => Vec::new(),
-        // The jobs of a GitLab file can be in the files that it includes.
-        Origin::CiFiles(files) => {
-            let files = files.iter().map(String::as_str);
-            files.filter(|file| !is_workflow(file) || used.contains(file)).collect()
-        }
-        Origin::Automatic if used.iter().all(is_workflow) => used,
-        Origin::Automatic => Vec::from_iter(project.first(&[GITLAB_FILE])),
-    }
-}
-
-/// Translates the triggers of one CI file.
-fn translate(root: &Node, notes: &mut Vec<Note>) -> Vec<Trigger> {
-    if root.is_workflow() {
-        return github::translate(root, notes);
-    }
-    if let Some(rules) = root.get("workflow").and_then(|workflow| workflow.get("rules")) {
-        let message = "`workflow:rules` do not select events: every push and merge request starts the pipeline, but no schedule or manual trigger";
-        notes.push(rules.location.note(codes::INIT_EVENT, message));
-    }
-    [PUSH, PULL_REQUEST].map(Trigger::unfiltered).to_vec()
-}
-
 /// Returns the possible names of the repository's main branch.
-fn guess_main_branches(project: &Project<'_>) -> Vec<String> {
+pub fn guess_main_branches(project: &Project<'_>) -> Vec<String> {
     let read_branch = |file: &str, prefix: &str| {
         let text = project.text(file);
         let name = text.trim().strip_prefix(prefix)?;
@@ -210,17 +222,14 @@ fn descendants(root: &Node) -> Vec<&Node> {
 
 /// Returns the value of the annotation `tenon.dev/checkout`. The checkout has as much history, and
 /// as many submodules, as any job needs.
-fn describe_checkout(project: &Project<'_>, roots: &[Node], notes: &mut Vec<Note>) -> String {
-    if roots.is_empty() {
-        return "source".to_owned();
-    }
-    let is_gitlab = !roots.iter().all(Node::is_workflow);
+fn describe_checkout(project: &Project<'_>, root: &Node, notes: &mut Vec<Note>) -> String {
+    let is_gitlab = !root.is_workflow();
     let mut depth = if is_gitlab { GITLAB_DEPTH } else { 1 };
     let mut needs_lfs = is_gitlab;
     let mut has_submodules = false;
     let mut needs_history = false;
     let mut needs_shallow_clone = false;
-    for node in roots.iter().flat_map(descendants) {
+    for node in descendants(root) {
         if let Some(text) = node.text_of("fetch-depth").or(node.text_of("GIT_DEPTH")) {
             // The depth 0 selects the whole history.
             let needed: u32 = text.parse().unwrap_or(0);
@@ -251,7 +260,7 @@ fn describe_checkout(project: &Project<'_>, roots: &[Node], notes: &mut Vec<Note
     }
     let omits_lfs = !needs_lfs && project.text(".gitattributes").contains("filter=lfs");
     let lfs = if omits_lfs { ", lfs: false" } else { "" };
-    let merge = if github::needs_merge(roots, notes) { ", merge: true" } else { "" };
+    let merge = if github::needs_merge(root, notes) { ", merge: true" } else { "" };
     format!("\"{{workspace: source, depth: {depth}, submodules: {has_submodules}{lfs}{merge}}}\"")
 }
 
@@ -268,22 +277,14 @@ fn combine(triggers: &[Trigger]) -> String {
     conditions.join("\n|| ")
 }
 
-fn render(
-    condition: &str,
-    schedules: &BTreeSet<&String>,
-    checkout: &str,
-    pipeline: &Pipeline,
-) -> String {
-    let mut triggers = String::new();
-    if !condition.is_empty() {
-        let condition = condition.replace('\n', "\n      ");
-        triggers =
-            format!("    pipelinesascode.tekton.dev/on-cel-expression: |\n      {condition}\n");
-    }
-    if !schedules.is_empty() {
-        triggers.push_str("    tenon.dev/schedule: |\n");
-        triggers.extend(schedules.iter().flat_map(|line| ["      ", line.as_str(), "\n"]));
-    }
+/// Returns the lines of the annotation with a condition.
+fn describe_condition(condition: &str) -> String {
+    let condition = condition.replace('\n', "\n      ");
+    format!("    pipelinesascode.tekton.dev/on-cel-expression: |\n      {condition}\n")
+}
+
+/// Returns a PipelineRun whose annotations begin with these lines.
+fn render(annotations: &str, checkout: &str, pipeline: &Pipeline) -> String {
     let declared = pipeline.params();
     let mut params = String::new();
     if declared.contains(VARIABLES_PARAM) {
@@ -297,17 +298,27 @@ fn render(
         params.push_str(if params.is_empty() { "  params:\n" } else { "" });
         params.extend(["  - {name: ", *name, ", value: \"", *value, "\"}\n"]);
     }
-    let comment = if pipeline.name.is_none() && !condition.is_empty() { COMMENT } else { "" };
+    for (name, value) in &pipeline.condition_params {
+        params.push_str(if params.is_empty() { "  params:\n" } else { "" });
+        params += &format!("  - name: {name}\n    value: |-\n      {value}\n");
+    }
+    let comment = if pipeline.name.is_none() && annotations.contains("on-cel-expression") {
+        COMMENT
+    } else {
+        ""
+    };
     let name = quote(pipeline.name.as_deref().unwrap_or("ci"));
     format!(
-        r#"# yaml-language-server: $schema=.schema.json
+        r"{SCHEMA_COMMENT}
 {comment}apiVersion: tekton.dev/v1
 kind: PipelineRun
+{KEEP_FORMAT}
 metadata:
   name: {name}
   annotations:
-{triggers}    # Tenon clones the commit into the workspace `source` before the first task starts.
+{annotations}    # Tenon clones the commit into the workspace `source` before the first task starts.
     tenon.dev/checkout: {checkout}
+{KEEP_FORMAT}
 spec:
   pipelineRef: {{name: {name}}}
 {params}  workspaces:
@@ -316,6 +327,6 @@ spec:
       spec:
         accessModes: [ReadWriteOnce]
         resources: {{requests: {{storage: 1Gi}}}}
-"#
+"
     )
 }

@@ -127,6 +127,11 @@ fn inline_workflow(project: &Project<'_>, id: &str, caller: &Node) -> Option<Job
     };
     let mut end = caller.clone();
     end.remove(&["uses", "with", "secrets", "strategy"]);
+    if let Some(mut group) = called.get("concurrency").cloned() {
+        substitution.apply(&mut group)?;
+        // A job has only one group.
+        caller.get("concurrency").is_none().then(|| end.set("concurrency", group.value))?;
+    }
     end.set("needs", needs(jobs.iter().map(|(name, _)| name.as_str()).collect())?);
     let mut outputs = interface.entries_of("outputs").to_vec();
     for (_, output) in &mut outputs {

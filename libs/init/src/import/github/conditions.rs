@@ -1,6 +1,6 @@
 //! Decides for which events a job runs.
 //!
-//! If a condition cannot be evaluated, the job runs, because skipping it could hide a failure.
+//! If a condition cannot be evaluated, a check runs, because skipping it could hide a failure.
 //! A job that ordinary changes do not start may be a deployment. Such a job only runs if it seems
 //! to be a check, or if it is for schedules and does not seem to publish.
 
@@ -9,13 +9,15 @@ use std::collections::BTreeSet;
 use serde_json::Value as Json;
 
 use super::calls::is_called_by;
-use super::context::{ANY_BRANCH, Event, JobContext, Status};
+use super::context::{ANY_BRANCH, Event, JobContext, Status, only_lacks_results};
 use super::value::Value;
 use super::{Workflow, known};
 use crate::deployment::{find_deployment_command, is_deployment_name};
 use crate::import::exchange::directory_name;
 use crate::import::guards::{Guard, RESULT};
-use crate::import::jobs::{Disabled, Job, ONLY_FOR_SOME_EVENTS, seems_to_check};
+use crate::import::jobs::{
+    Disabled, Job, ONLY_FOR_SOME_EVENTS, UNKNOWN_CONDITION, may_run_undecided, seems_to_check,
+};
 use crate::import::yaml::Node;
 use crate::pipeline::VARIABLE_MARK;
 use crate::{Note, codes};
@@ -65,6 +67,33 @@ pub fn disable_if_false(workflow: &Workflow<'_>, job: &mut Job, node: &Node, is_
     };
 }
 
+/// Disables a job that GitHub might skip for unknown reasons, unless it is safe to run. Returns whether
+/// it is unknown if GitHub runs the job for an ordinary change.
+pub fn disable_if_unknown(workflow: &Workflow<'_>, job: &mut Job, node: &Node) -> bool {
+    let mut context = JobContext::new(workflow, &job.id, node, Json::Null);
+    let text = node.text_of("if").unwrap_or("true");
+    let status = workflow.needs_status(&job.id, node);
+    let is_unknown = context.evaluate_condition(text, status) == Value::Unknown;
+    // The condition of a called job is evaluated again for each combination of its caller.
+    let is_likely = context.condition_for(workflow.event, text, status).truth() == Some(true)
+        || only_lacks_results(text)
+        || text.contains("matrix");
+    let needs_undecided = job.needs.iter().any(|need| workflow.undecided.contains(need))
+        && context.evaluate_condition(text, Status::Skipped).truth() == Some(false);
+    let is_undecided = is_unknown && !is_likely || needs_undecided;
+    let scripts: Vec<&Node> =
+        node.items_of("steps").into_iter().filter(|step| step.has("run")).collect();
+    let variables = [workflow.root, node].into_iter().filter_map(|owner| owner.get("env"));
+    let has_secrets = variables.chain(scripts.iter().copied()).any(|part| part.mentions("secrets"));
+    if (is_unknown || needs_undecided)
+        && !scripts.is_empty()
+        && !may_run_undecided(&job.id, node, has_secrets, !is_undecided)
+    {
+        job.disabled = Some(Disabled::Uncertain(UNKNOWN_CONDITION.to_owned()));
+    }
+    is_undecided
+}
+
 fn publishes(step: &Node) -> bool {
     step.text_of("run").and_then(find_deployment_command).is_some()
         || known::action_of(step).is_some_and(|(name, _)| is_deployment_name(&name))
@@ -81,25 +110,17 @@ pub fn add_guard(workflow: &Workflow<'_>, job: &mut Job, node: &Node, notes: &mu
     let runs_after_failure = node.has("needs")
         && context.condition_for(workflow.event, text, Status::Failure).truth() == Some(true);
     let message = match value {
-        Value::Unknown => Some("the condition cannot be evaluated, so the task always runs"),
+        Value::Unknown if job.disabled.is_none() => {
+            Some("the condition cannot be evaluated, so it counts as true")
+        }
         _ => {
             runs_after_failure.then_some("the task does not run after a failure of an earlier task")
         }
     };
     let message = message.filter(|_| !job.variants.is_empty());
     notes.extend(message.map(|message| location.note(codes::INIT_CONDITION, message)));
-    let Value::Dynamic { condition, .. } = value else {
-        // Other workflows also start the pipeline for events that have no target branch.
-        let is_real = |name: &str| workflow.real_events.iter().any(|event| event.name == name);
-        if is_real("pull_request")
-            && !is_real("push")
-            && (node.mentions("BASE_REF") || node.mentions("base_ref"))
-        {
-            let others = ["push", "schedule", "manual"].into_iter().filter(|name| !is_real(name));
-            job.guard = Some(Guard::ExceptEvents(others.map(str::to_owned).collect()));
-        }
-        return;
-    };
+    let value = if value == Value::Unknown { context.assume_true(text, status) } else { value };
+    let Value::Dynamic { condition, .. } = value else { return };
     let stale = find_stale_jobs(workflow, &job.id);
     if stale.is_empty()
         && let Some(mut events) = find_skipping_events(&mut context, text, status)

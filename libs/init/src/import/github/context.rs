@@ -6,7 +6,7 @@ use serde_json::Value as Json;
 
 use super::Workflow;
 use super::expression::{evaluate, split_template};
-use super::value::{Value, to_text};
+use super::value::{Value, combine, compare, to_text};
 use crate::deployment::runs_checks;
 use crate::import::jobs::to_param;
 use crate::import::predefined::BRANCH;
@@ -176,12 +176,30 @@ impl<'a> JobContext<'a> {
     }
 
     /// Evaluates an `if` condition so that it follows the real event. If that is not possible, a
-    /// condition that is true for the assumed event is always true.
+    /// condition that is true for the assumed event counts as true.
     pub fn condition(&mut self, condition: &str, status: Status) -> Value {
         let value = self.evaluate_condition(condition, status);
         let is_true = value == Value::Unknown
             && self.condition_for(self.workflow.event, condition, status).truth() == Some(true);
-        if is_true { Value::Known(true.into()) } else { value }
+        if is_true { self.assume_true(condition, status) } else { value }
+    }
+
+    /// Replaces an unknown condition with one that only excludes the kinds of events for which it is
+    /// certainly false.
+    pub fn assume_true(&mut self, condition: &str, status: Status) -> Value {
+        let workflow = self.workflow;
+        let mut value = Value::Known(true.into());
+        for events in workflow.real_events.chunk_by(|one, next| one.name == next.name) {
+            let is_false = |event: &Event<'a>| {
+                self.condition_for(*event, condition, status).truth() == Some(false)
+            };
+            if events.iter().all(is_false) {
+                let name = Value::variable("GITHUB_EVENT_NAME");
+                let is_other = compare(&name, "!=", &Value::text(events[0].name));
+                value = combine(value, "&&", is_other.unwrap_or(Value::Unknown));
+            }
+        }
+        value
     }
 
     /// Evaluates the condition of a step. If it is unknown, a step runs if it checks the project, or
@@ -189,16 +207,13 @@ impl<'a> JobContext<'a> {
     pub fn step_condition(&mut self, step: &Node, status: Status) -> Value {
         let condition = step.text_of("if").unwrap_or("true");
         let value = self.condition(condition, status);
-        let reads_result = ["outputs", "env.", ".outcome", ".conclusion"]
-            .iter()
-            .any(|part| condition.contains(part));
-        if value != Value::Unknown || !reads_result && !step.text_of("run").is_some_and(runs_checks)
-        {
+        let is_check = || step.text_of("run").is_some_and(runs_checks);
+        if value != Value::Unknown || !only_lacks_results(condition) && !is_check() {
             return value;
         }
         let message = "the condition cannot be evaluated, so it counts as true";
         self.note(step, codes::INIT_CONDITION, message);
-        Value::Known(true.into())
+        self.assume_true(condition, status)
     }
 
     /// Evaluates an `if` condition for one event.
@@ -209,7 +224,8 @@ impl<'a> JobContext<'a> {
         value
     }
 
-    fn evaluate_condition(&mut self, condition: &str, status: Status) -> Value {
+    /// Evaluates an `if` condition without assumptions.
+    pub fn evaluate_condition(&mut self, condition: &str, status: Status) -> Value {
         self.status = Some(status);
         self.has_read_status = false;
         let repository = self.workflow.project.repository();
@@ -413,6 +429,14 @@ impl<'a> JobContext<'a> {
             }
         }
     }
+}
+
+/// Returns whether an unknown condition reads results of other jobs or steps, but no details of the
+/// event.
+pub fn only_lacks_results(condition: &str) -> bool {
+    let reads = |parts: &[&str]| parts.iter().any(|part| condition.contains(part));
+    reads(&["outputs", "env.", ".outcome", ".conclusion", ".result"])
+        && !reads(&["actor", "github.event.", "github.repository"])
 }
 
 /// An entry of an `env` mapping.

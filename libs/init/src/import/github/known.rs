@@ -24,12 +24,14 @@ const ACTIONS_WITHOUT_EFFECT: &str = "actions/first-interaction actions/labeler 
     docker/setup-buildx-action docker/setup-qemu-action enricomi/publish-unit-test-result-action \
     github/codeql-action/analyze github/codeql-action/init github/codeql-action/upload-sarif \
     ossf/scorecard-action re-actors/alls-green release-drafter/release-drafter \
-    step-security/harden-runner styfle/cancel-workflow-action \
-    amannn/action-semantic-pull-request crazy-max/ghaction-github-labeler dependabot/fetch-metadata \
+    styfle/cancel-workflow-action crazy-max/ghaction-github-labeler dependabot/fetch-metadata \
     dorny/paths-filter fkirc/skip-duplicate-actions \
-    marocchino/sticky-pull-request-comment mheap/github-action-required-labels \
+    marocchino/sticky-pull-request-comment \
     micnncim/action-label-syncer release-drafter/release-drafter/autolabeler \
     pre-commit-ci/lite-action";
+/// Actions that fail because of the labels or the title of a pull request.
+pub const PULL_REQUEST_CHECKS: [&str; 2] =
+    ["amannn/action-semantic-pull-request", "mheap/github-action-required-labels"];
 /// Inputs with which one of the [`ACTIONS_WITHOUT_EFFECT`] fails because of the project's results.
 const FAILING_INPUTS: [&str; 2] = ["action_fail", "action_fail_on_inconclusive"];
 

@@ -5,9 +5,11 @@
 //! also decides which jobs are enabled.
 
 mod actions;
+mod allowed_hosts;
 mod artifacts;
 mod caches;
 mod calls;
+mod concurrency;
 mod conditions;
 mod context;
 mod expression;
@@ -40,6 +42,7 @@ use crate::project::Project;
 use crate::{Note, codes};
 pub use calls::inline_calls;
 use calls::is_called_by;
+pub use concurrency::translate as find_group;
 use context::{ANY_BRANCH, Event, JobContext, Status, Target};
 use value::to_text;
 
@@ -65,6 +68,8 @@ struct Workflow<'a> {
     after_skip: BTreeSet<String>,
     /// The jobs whose conditions are evaluated in each run.
     conditional: BTreeSet<String>,
+    /// The jobs of which it is unknown whether GitHub runs them for an ordinary change.
+    undecided: BTreeSet<String>,
     /// The jobs whose outputs may be wrong, because they depend on something that is not translated.
     incomplete: BTreeSet<String>,
     /// The lowercase names of the translated outputs of each job that has a task.
@@ -131,6 +136,13 @@ pub fn translate(
             let message = "the workflow is not imported, although it may check pull requests through `pull_request_target`; select it with --from";
             return Err(location.note(codes::INIT_TRIGGER, message));
         }
+        let is_check = |job: &Node| {
+            known::PULL_REQUEST_CHECKS.iter().any(|action| known::uses_action(job, action))
+        };
+        if nodes.iter().any(|(_, job)| is_check(job)) && !events.contains(&"workflow_call") {
+            let message = "the workflow is not imported, although it checks the labels or the title of pull requests";
+            return Err(location.note(codes::INIT_TRIGGER, message));
+        }
         let message = if events.contains(&"workflow_call") {
             "the workflow is only imported where another workflow calls it"
         } else {
@@ -153,6 +165,7 @@ pub fn translate(
         skipped: BTreeSet::new(),
         after_skip: BTreeSet::new(),
         conditional: BTreeSet::new(),
+        undecided: BTreeSet::new(),
         incomplete: BTreeSet::new(),
         outputs: BTreeMap::new(),
         cache_transfers: caches::find_transfers(nodes, &project.budget),
@@ -195,10 +208,17 @@ fn translate_job(
         (job.after, job.needs) =
             needs.partition(|need| workflow.skipped.contains(need) || is_called_by(need, id));
         job.disabled = deployment;
+        if job.disabled.is_none() && conditions::disable_if_unknown(workflow, job, node) {
+            workflow.undecided.insert(id.to_owned());
+        }
     }
     if is_skipped || workflow.needs_status(id, node) == Status::Skipped {
         workflow.after_skip.insert(id.to_owned());
     }
+    job.group = find_group(workflow.project, workflow.root, node, id);
+    let limit = node.get("strategy").and_then(|strategy| strategy.text_of("max-parallel"));
+    // A limit that is only known on GitHub is at least 1.
+    job.max_parallel = limit.map(|text| text.parse().unwrap_or(1));
     let outputs = add_variants(workflow, job, (id, node), is_deployment, notes);
     workflow.outputs.extend(outputs.map(|names| (id.to_owned(), names)));
     if job.disabled.is_none() && !workflow.is_needed(id) {
@@ -275,7 +295,7 @@ fn add_variants(
         let is_from_github = known::action_of(step).is_some_and(|(name, _)| {
             name.starts_with("actions/") || name.starts_with("github/codeql-action/")
         });
-        !is_from_github && !known::is_without_effect(step)
+        !is_from_github && !known::is_without_effect(step) && !allowed_hosts::is_used_by(step)
     });
     // CodeQL reports its findings to GitHub, instead of failing the job.
     if known::uses_action(node, "github/codeql-action/init") && !has_checks {
@@ -445,6 +465,7 @@ fn translate_combination(context: &mut JobContext<'_>, is_deployment: bool) -> R
     context.script.task.may_fail = context.is_enabled(job, "continue-on-error");
     context.script.task.fails_fast = fails_fast(context);
     context.script.task.timeout_seconds = shells::timeout_seconds(context, job);
+    allowed_hosts::translate(context);
     steps::translate(context, is_deployment)
 }
 
@@ -470,6 +491,10 @@ fn check_runner(context: &mut JobContext<'_>) -> Result<(), String> {
         return Err(reason.to_owned());
     }
     let text = text.unwrap_or_else(|error| error.0);
+    if node.mentions("matrix") && text.starts_with("ubuntu-") && text != "ubuntu-latest" {
+        let message = format!("the combinations for `{text}` use the image of the task instead");
+        context.note(node, codes::INIT_IMAGE, message);
+    }
     let mut labels = text.split([' ', ',', '"', '[', ']']).filter(|label| !label.is_empty());
     if let Some(label) = labels.find(|label| !known::is_linux_label(label)) {
         let message = format!("the task does not select a machine like the runner `{label}`");

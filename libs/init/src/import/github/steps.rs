@@ -7,7 +7,7 @@ use super::context::{JobContext, Status, StepState, Target, UnknownExpression, s
 use super::expression::split_template;
 use super::sections::{self, Code, Section};
 use super::value::Value;
-use super::{known, shells};
+use super::{allowed_hosts, known, shells};
 use crate::deployment::{
     find_deployment_command, is_coverage_upload, is_deployment_name, runs_checks,
 };
@@ -108,6 +108,13 @@ fn translate_step<'a>(
     step: &'a Node,
     is_deployment: bool,
 ) -> Result<Option<Section>, Omission> {
+    if allowed_hosts::is_used_by(step) {
+        let reason = match context.script.task.allowed_hosts {
+            Some(_) => "the annotation tenon.dev/allowed-hosts replaces it",
+            None => "the task has no list of hosts",
+        };
+        return Err(Omission::Harmless(codes::INIT_ACTION, reason.to_owned()));
+    }
     if known::is_without_effect(step) {
         let reason = "it does not check the project".to_owned();
         return Err(Omission::Harmless(codes::INIT_ACTION, reason));

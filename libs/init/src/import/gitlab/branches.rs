@@ -12,12 +12,9 @@ const MAX_ENTRIES: usize = 10;
 /// condition is anything but a list of names.
 pub fn find_targets(job: &Node, root: &Node, project: &Project<'_>) -> Option<Vec<String>> {
     let has_variables = root.get("workflow").is_some_and(|workflow| workflow.mentions("variables"));
-    // Later jobs would receive the files of an earlier run whenever this job is skipped.
-    let passes_files =
-        job.get("artifacts").is_some_and(|files| files.has("paths") || files.mentions("dotenv"));
     let entries = job.items_of(if job.has("rules") { "rules" } else { "only" });
     if has_variables
-        || passes_files
+        || super::passes_files(job)
         || job.has("except")
         || !(1..=MAX_ENTRIES).contains(&entries.len())
     {

@@ -15,7 +15,7 @@ use crate::project::{Project, is_inside};
 use crate::shell;
 
 /// Maximum nesting depth of the parentheses in a condition.
-const MAX_NESTING: usize = 32;
+pub const MAX_NESTING: usize = 32;
 /// Maximum size of a compiled regular expression, in bytes.
 const MAX_PATTERN_SIZE: usize = 64 << 10;
 /// Values that only conditions see. The commit message contains no keywords, and the name of the
@@ -93,7 +93,7 @@ impl<'a> Evaluator<'a> {
         combine(results.into_iter().flatten(), false)
     }
 
-    fn any_exists(&self, rule: &Node) -> Option<bool> {
+    pub fn any_exists(&self, rule: &Node) -> Option<bool> {
         let exists = |node: &Node| {
             let path = node.text().filter(|path| is_inside(path) && !path.ends_with('/'))?;
             let is_literal = !path.contains(['*', '?', '[', '{', '$']);
@@ -172,7 +172,7 @@ impl<'a> Evaluator<'a> {
     }
 
     /// Returns the value of an operand. The inner `None` is the value `null`.
-    fn operand<'s>(&'s self, text: &'s str) -> Option<Option<&'s str>> {
+    pub fn operand<'s>(&'s self, text: &'s str) -> Option<Option<&'s str>> {
         let text = text.trim();
         match text.chars().next()? {
             '$' => self.variable(text[1..].trim_matches(['{', '}'])),
@@ -213,7 +213,7 @@ impl<'a> Evaluator<'a> {
 }
 
 /// Splits a condition at an operator, except inside parentheses, strings and regular expressions.
-fn split<'a>(condition: &'a str, operator: &str) -> Vec<&'a str> {
+pub fn split<'a>(condition: &'a str, operator: &str) -> Vec<&'a str> {
     let (mut parts, mut start, mut depth, mut quote) = (Vec::new(), 0, 0, None);
     let mut characters = condition.char_indices();
     while let Some((at, c)) = characters.next() {
@@ -235,7 +235,7 @@ fn split<'a>(condition: &'a str, operator: &str) -> Vec<&'a str> {
 }
 
 /// Returns whether a text matches a regular expression in the notation `/pattern/flags`.
-fn matches_pattern(text: &str, pattern: &str, budget: &Budget) -> Option<bool> {
+pub fn matches_pattern(text: &str, pattern: &str, budget: &Budget) -> Option<bool> {
     let (pattern, flags) = pattern.strip_prefix('/')?.rsplit_once('/')?;
     let prefix = match flags {
         "" => "",

@@ -6,8 +6,11 @@ mod caches;
 mod commands;
 mod conditions;
 mod config;
+mod events;
+mod guards;
 mod known;
 mod rules;
+mod starts;
 mod variables;
 
 use std::collections::BTreeSet;
@@ -16,11 +19,12 @@ use tenon_tekton::budget::{Budget, Exceeded};
 
 use super::MAX_COMBINATIONS;
 use super::caches::Transfers;
+use super::concurrency::{Group, to_key};
 use super::exchange::directory_name;
 use super::guards::Guard;
 use super::jobs::{
-    Disabled, Job, NEEDS_MACOS, NEEDS_WINDOWS, ONLY_FOR_SOME_EVENTS, Variant, find_other_system,
-    seems_to_check, sort_by_dependencies, to_param,
+    Disabled, Job, NEEDS_MACOS, NEEDS_WINDOWS, ONLY_FOR_SOME_EVENTS, UNKNOWN_CONDITION, Variant,
+    find_other_system, may_run_undecided, seems_to_check, sort_by_dependencies, to_param,
 };
 use super::limits::{charge_job, charge_script, limit_note};
 use super::script::JobScript;
@@ -29,10 +33,12 @@ use super::yaml::Node;
 use crate::deployment::{find_deployment_command, is_deployment_name};
 use crate::pipeline::{EnvValue, Sidecar};
 use crate::project::Project;
+use crate::triggers::Start;
 use crate::{Note, codes, shell};
 use commands::{artifact_paths, commands, dotenv_paths};
 use config::{Config, Definition};
 use rules::{Decision, Scenario};
+use starts::{JobEvents, WorkflowEvents};
 use variables::{Combination, Variables};
 
 const DEFAULT_STAGES: [&str; 3] = ["build", "test", "deploy"];
@@ -54,6 +60,8 @@ struct PlannedJob<'a> {
     disabled: Option<Disabled>,
     /// The branches of a check that ordinary changes do not start.
     targets: Option<Vec<String>>,
+    /// The events for which an instance runs. `None` if the job has no instances.
+    events: Option<JobEvents>,
 }
 
 /// One of the jobs that `parallel` creates, or the only instance of another job.
@@ -69,13 +77,15 @@ struct File<'a> {
     root: &'a Node,
     jobs: Vec<PlannedJob<'a>>,
     cache_transfers: Transfers,
+    events: WorkflowEvents,
 }
 
-/// Translates a GitLab CI file into jobs, in dependency order. Gaps that belong to no job are added
-/// to `gaps`.
+/// Translates a GitLab CI file into jobs, in dependency order, and sets the triggers of `start`. Gaps
+/// that belong to no job are added to `gaps`.
 pub fn translate(
     project: &Project<'_>,
     root: Node,
+    start: &mut Start,
     notes: &mut Vec<Note>,
     gaps: &mut Vec<Note>,
 ) -> Result<Vec<Job>, Note> {
@@ -91,13 +101,20 @@ pub fn translate(
     charge_job(shared_size(root), &project.budget)
         .map_err(|exceeded| limit_note(exceeded, &root.location))?;
     let scenarios = rules::scenarios(root, project, gaps);
-    let mut file = File { project, root, jobs: Vec::new(), cache_transfers: Transfers::default() };
+    let events = WorkflowEvents::new(project, root, &scenarios);
+    let cache_transfers = Transfers::default();
+    let mut file = File { project, root, jobs: Vec::new(), cache_transfers, events };
     for definition in &definitions {
         let planned = plan_job(&file, definition, &stages, &scenarios);
         file.jobs
             .push(planned.map_err(|exceeded| limit_note(exceeded, &definition.node.location))?);
     }
     file.cache_transfers = caches::find_transfers(&file.jobs, &project.budget);
+    let is_active =
+        |job: &&PlannedJob<'_>| matches!(job.disabled, None | Some(Disabled::Uncertain(_)));
+    let active: Vec<&JobEvents> =
+        file.jobs.iter().filter(is_active).filter_map(|job| job.events.as_ref()).collect();
+    start.set_triggers(file.events.to_triggers(&active), root.get("workflow").unwrap_or(root));
     let mut jobs = Vec::new();
     for planned in &file.jobs {
         let job = translate_job(&file, planned, notes);
@@ -143,6 +160,17 @@ fn plan_job<'a>(
         deployment.is_some() && instances.iter().all(|instance| instance.decision.is_only_for_tags);
     let is_missed_check = is_missed && deployment.is_none() && seems_to_check(id, node);
     let targets = branches::find_targets(node, file.root, file.project).filter(|_| is_missed_check);
+    let mut events = None;
+    for instance in &instances {
+        budget.charge_operations(16 * size)?;
+        let variables = instance.constants(node, file);
+        let own = file.events.of_job(file.project, node, &variables.to_map());
+        events = Some(match events {
+            Some(earlier) => JobEvents::or(earlier, own),
+            None => own,
+        });
+    }
+    let undecided = find_unknown_condition(file, definition, &instances, events.as_ref());
     let disabled = match instances.first().and_then(|instance| instance.decision.inactive) {
         _ if targets.is_some() => None,
         Some(_)
@@ -151,12 +179,63 @@ fn plan_job<'a>(
             Some(Disabled::Uncertain(ONLY_FOR_SOME_EVENTS.to_owned()))
         }
         Some(reason) => Some(Disabled::Skipped(reason.to_owned())),
-        None => deployment,
+        None => deployment.or(undecided),
     };
     let lacks_instances = is_missed && disabled.is_none();
     let stage_name = node.text_of("stage").unwrap_or("test");
     let stage = stages.iter().position(|stage| *stage == stage_name);
-    Ok(PlannedJob { definition, stage, instances, total, lacks_instances, disabled, targets })
+    Ok(PlannedJob {
+        definition,
+        stage,
+        instances,
+        total,
+        lacks_instances,
+        disabled,
+        targets,
+        events,
+    })
+}
+
+/// Disables a job that GitLab might skip for unknown reasons, unless it is safe to run.
+fn find_unknown_condition(
+    file: &File<'_>,
+    Definition { id, node, .. }: &Definition,
+    instances: &[Instance<'_>],
+    events: Option<&JobEvents>,
+) -> Option<Disabled> {
+    let is_exact =
+        events.is_some_and(|events| events.is_exact && events.to_placeholder().is_some());
+    if is_exact && !file.events.is_guess {
+        return None;
+    }
+    let is_likely = !file.events.is_guess
+        && instances.iter().all(|instance| instance.decision.unknown.is_none());
+    let has_secrets = shell::variables(&commands(node, &SCRIPT_KEYS)).any(is_secret_name);
+    (!may_run_undecided(id, node, has_secrets, is_likely))
+        .then(|| Disabled::Uncertain(UNKNOWN_CONDITION.to_owned()))
+}
+
+/// Returns whether later jobs receive files or variables from a job.
+fn passes_files(job: &Node) -> bool {
+    job.get("artifacts").is_some_and(|files| files.has("paths") || files.mentions("dotenv"))
+}
+
+/// Translates `resource_group`. A variable that only GitLab knows stays in the name, so that the group
+/// contains the jobs for all its values.
+fn find_group(file: &File<'_>, planned: &PlannedJob<'_>) -> Option<Group> {
+    let Definition { id, node, .. } = planned.definition;
+    let group = node.get("resource_group")?;
+    let instance = planned.instances.first()?;
+    let variables = rules::variables(node, file.root, &instance.decision, file.project);
+    let name = variables.expand(group.text()?);
+    let reads = |wanted: &str| shell::variables(&name).any(|variable| variable == wanted);
+    let is_per_branch = ["CI_COMMIT_REF_NAME", "CI_COMMIT_REF_SLUG"].into_iter().any(reads);
+    let is_per_row = ["CI_JOB_NAME", "CI_NODE_INDEX"].into_iter().any(reads)
+        || instance.combination.iter().any(|(variable, _)| reads(variable));
+    let key = to_key(&name.replace("${CI_JOB_NAME}", id));
+    let location = group.location.clone();
+    // The project has only one pipeline, so any wider group protects the job too.
+    Some(Group { location, key, is_per_branch, is_per_row, is_private: true, ..Group::default() })
 }
 
 impl Instance<'_> {
@@ -181,6 +260,7 @@ fn translate_job(
         disabled: planned.disabled.clone(),
         guard: planned.targets.clone().map(Guard::Targets),
         needs_event: planned.targets.is_some(),
+        group: find_group(file, planned),
         ..Job::default()
     };
     let mut gaps = [gaps.clone(), known::find_gaps(node, file.root)].concat();
@@ -207,9 +287,10 @@ fn translate_job(
         let (omitted, total) = (planned.total - planned.instances.len(), planned.total);
         let message =
             format!("the rules of job {id} do not start {omitted} of {total} combinations");
-        let list = if planned.lacks_instances { &mut job.gaps } else { notes };
+        let list = if planned.lacks_instances { &mut job.gaps } else { &mut *notes };
         list.push(node.location.note(codes::INIT_MATRIX, message));
     }
+    guards::add_guard(file, planned, &mut job, notes);
     Ok(job)
 }
 
@@ -321,7 +402,7 @@ fn translate_instance(
     add_secrets(&mut script);
     script.task.may_fail = allow_failure.and_then(Node::text) == Some("true");
     set_limits(node, &mut script);
-    report_decision(node, decision, &mut script, notes);
+    report_decision(planned, decision, &mut script, notes);
     let (task, params) = script.into_task((file.project, file.root), (id, node), notes);
     let values = combination.iter().map(|(_, value)| value.clone()).collect();
     Ok(Variant { values, params, task })
@@ -367,17 +448,20 @@ fn set_limits(job: &Node, script: &mut JobScript) {
 
 /// Reports where a task may run in other situations than its job.
 fn report_decision(
-    job: &Node,
+    planned: &PlannedJob<'_>,
     decision: &Decision<'_>,
     script: &mut JobScript,
     notes: &mut Vec<Note>,
 ) {
+    let job = &planned.definition.node;
+    let is_exact = planned.events.as_ref().is_some_and(|events| events.is_exact);
     if decision.is_ambiguous {
         let location = &decision.unknown.or(job.get("rules")).unwrap_or(job).location;
         let message = "several rules may apply, and they differ in `variables` or `allow_failure`";
         script.task.gaps.push(location.note(codes::INIT_CONDITION, message));
-    } else if let Some(node) = decision.unknown.filter(|_| decision.inactive.is_none()) {
-        let message = "the condition cannot be evaluated, so the task always runs";
+    } else if let Some(node) = decision.unknown.filter(|_| planned.disabled.is_none() && !is_exact)
+    {
+        let message = "the condition cannot be evaluated, so it counts as true";
         notes.push(node.location.note(codes::INIT_CONDITION, message));
     }
     if let Some(node) = job.get("when").filter(|node| node.text() == Some("always")) {
@@ -480,11 +564,14 @@ fn add_secrets(script: &mut JobScript) {
     let mut defined: BTreeSet<String> = assigned.map(str::to_owned).collect();
     defined.extend(script.task.env.iter().map(|(name, _)| name.clone()));
     for name in shell::variables(&text) {
-        let is_secret = name.split('_').any(|word| SECRET_WORDS.contains(&word));
-        if is_secret && !name.starts_with("CI_") && defined.insert(name.to_owned()) {
+        if is_secret_name(name) && defined.insert(name.to_owned()) {
             script.task.env.push((name.to_owned(), EnvValue::Secret(name.to_owned())));
         }
     }
+}
+
+fn is_secret_name(name: &str) -> bool {
+    name.split('_').any(|word| SECRET_WORDS.contains(&word)) && !name.starts_with("CI_")
 }
 
 /// Converts a duration such as `1h 30m` or `3 hours` to seconds.

@@ -1,8 +1,7 @@
 //! Decides whether GitLab would run a job for a merge request, or for a push to a branch other than
 //! the default one, and whether other pushes and merge requests may lead to another decision.
 //!
-//! If a rule cannot be evaluated, the job runs whenever GitLab might run it. That can only reveal
-//! more failures, unless the rules also select variables or allow the job to fail.
+//! If a rule cannot be evaluated, the decision is to run the job whenever GitLab might run it.
 
 use super::conditions::Evaluator;
 use super::config::inherits;
@@ -27,6 +26,19 @@ pub struct Scenario<'a> {
     pub is_tag: bool,
     /// The entry of `workflow:rules` that creates the pipeline.
     workflow_rule: Option<&'a Node>,
+    /// True if an entry of `workflow:rules` could not be evaluated.
+    pub is_guess: bool,
+}
+
+impl Scenario<'_> {
+    pub fn for_any_ref(is_merge_request: bool, is_tag: bool) -> Self {
+        Scenario { is_merge_request, is_tag, is_any_branch: true, ..Scenario::default() }
+    }
+
+    /// Returns whether an entry of `workflow:rules` creates the pipeline.
+    pub fn has_rule(&self) -> bool {
+        self.workflow_rule.is_some()
+    }
 }
 
 /// How an instance of a job runs.
@@ -72,7 +84,8 @@ pub fn scenarios<'a>(
         let (rule, unknown) = find_rule(workflow, &evaluator);
         is_certain &= unknown.is_none();
         if let Some(rule) = rule.filter(|rule| rule.text_of("when") != Some("never")) {
-            allowed.push(Scenario { workflow_rule: Some(rule), ..scenario });
+            let is_guess = unknown.is_some();
+            allowed.push(Scenario { workflow_rule: Some(rule), is_guess, ..scenario });
         }
     }
     let allows_ordinary = allowed.iter().any(|scenario| !scenario.is_any_branch);
@@ -161,7 +174,7 @@ fn settings<'a>(decision: &Decision<'a>) -> (Vec<(&'a str, &'a str)>, Option<&'a
     (values.collect(), decision.rule.and_then(|rule| rule.text_of("allow_failure")))
 }
 
-fn inactive_reason(when: Option<&str>) -> Option<&'static str> {
+pub fn inactive_reason(when: Option<&str>) -> Option<&'static str> {
     match when? {
         "never" => Some(EXCLUDED),
         "manual" => Some("it is started manually"),
