@@ -14,6 +14,7 @@ mod commit_checks;
 mod default_runs;
 pub mod git_copy;
 pub mod git_process;
+mod imported_runs;
 mod local_library;
 mod project_git;
 mod select_runs;
@@ -101,11 +102,19 @@ pub fn prepare_files(
     if is_for_pipelines_as_code(&sources) {
         checkout.warn_if_unreadable();
     }
-    let SelectedRuns { files, event } = select_runs(args, flags, sources, &checkout)?;
+    let is_default = !is_asked && args.pipeline.is_none() && args.task.is_none();
+    let imported = is_default.then(|| imported_runs::select_all(args, flags, &sources, &checkout));
+    let selected = match imported.flatten() {
+        Some(selected) => selected,
+        None => {
+            let SelectedRuns { files, event } = select_runs(args, flags, sources, &checkout)?;
+            files.into_iter().map(|sources| (sources, event.clone())).collect()
+        }
+    };
     // With --event or --run, the other objects in the files may contain errors.
     let is_selected = is_asked && args.pipeline.is_none() && args.task.is_none();
     let mut notes = NotePrinter::default();
-    for sources in files {
+    for (sources, event) in selected {
         if !is_for_pipelines_as_code(&sources) {
             ready.files.push(RunGroup { sources, run: None });
             continue;
