@@ -105,7 +105,7 @@ jobs:
         }
         project.tenon(&["init", "--accept", &location]).expect(0);
     }
-    let schema = project.0.dir().join("project/.tekton/.schema.json");
+    let schema = project.0.dir().join("project/.tekton/.schema");
     std::fs::remove_file(&schema).unwrap();
     let log = project.tenon(&["run"]).expect(0).stdout;
     assert!(log.contains("skipped: it calls the workflow") && schema.exists(), "{log}");

@@ -254,7 +254,7 @@ fn a_claim_of_an_earlier_release_keeps_its_files_when_a_project_takes_it() {
 fn init_writes_through_no_link() {
     for (link, target) in [
         (".tekton", "../outside"),
-        (".tekton/.schema.json", "../../outside/marker"),
+        (".tekton/.schema", "../../outside/marker"),
         (".tekton/pipeline.yaml", "../../outside/marker"),
         ("tenon.toml", "../outside/new"),
     ] {

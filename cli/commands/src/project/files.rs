@@ -17,8 +17,11 @@ pub const PIPELINE_PATH: &str = ".tekton/pipeline.yaml";
 /// The path of the PipelineRun that starts the pipeline for Git events.
 pub const TRIGGERS_PATH: &str = ".tekton/triggers.yaml";
 /// The path of the JSON schema, with which editors check pipeline files. The file is hidden, so
-/// that `tenon run` does not read it as a part of the pipeline.
-pub const SCHEMA_PATH: &str = ".tekton/.schema.json";
+/// that `tenon run` does not read it as a part of the pipeline. It has no extension, so that
+/// formatters skip it.
+pub const SCHEMA_PATH: &str = ".tekton/.schema";
+/// The path of the schema to which the pipelines of earlier releases refer.
+pub const OLD_SCHEMA_PATH: &str = ".tekton/.schema.json";
 pub const SETTINGS_PATH: &str = "tenon.toml";
 
 /// How many levels of subdirectories are searched for project files.
@@ -173,7 +176,7 @@ pub fn write_files(files: &[(&str, String)], force: bool) -> Result<(), Failure>
     let project = open_for_writing(files)?;
     for (path, text) in files {
         // Replacing these files loses nothing that the user has written.
-        let replace = force || [SCHEMA_PATH, IGNORE_PATH].contains(path);
+        let replace = force || [SCHEMA_PATH, OLD_SCHEMA_PATH, IGNORE_PATH].contains(path);
         let file = project.create_file(Path::new(path), replace);
         file.and_then(|mut file| file.write_all(text.as_bytes()))
             .map_err(|error| cannot_write(path, &error))?;

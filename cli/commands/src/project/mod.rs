@@ -84,6 +84,7 @@ pub fn init(args: &InitProjectArgs) -> Result<Exit, Failure> {
     }
     if !args.dry_run {
         files::write_files(&contents, args.force)?;
+        editor_schema::remove_old_schema();
         // Other pipelines can come from a clone, and must not get the directory.
         if contents.iter().any(|(path, _)| *path == SETTINGS_PATH)
             && existing.iter().all(|path| is_generated(path))
