@@ -5,7 +5,7 @@
 //! source must be newer than all files in the cache. If the agent may not change the source, or if
 //! the cache comes from a clock that is ahead, the files in the cache become older instead.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs::File;
 use std::io;
 use std::os::unix::ffi::OsStrExt as _;
@@ -17,6 +17,7 @@ use tenon_entrypoint::cache_job::{CacheAction, TimeShift};
 use tenon_task::cache_mounts::{CACHES_DIR, caches_dir};
 use tenon_task::directories::{entries, remove_tree};
 use tenon_task::pod::PodDir;
+use tenon_worktree::{TimeChange, update_index_times};
 
 use super::sources::{self, Record, Records, Source, Workspace};
 
@@ -171,6 +172,7 @@ fn set_times(
     workspace: &mut Workspace,
     times: &BTreeMap<Vec<u8>, i64>,
 ) -> Option<(PathBuf, CacheAction)> {
+    update_git_indexes(workspace, times);
     let mut sources = std::mem::take(&mut workspace.sources);
     let (root, sub_path) = workspace.bind.split_source();
     let mut changes = Vec::new();
@@ -184,6 +186,25 @@ fn set_times(
     let action = (!changes.is_empty()).then(|| (root.to_owned(), CacheAction::SetTimes(changes)));
     workspace.sources = sources;
     action
+}
+
+/// Enters the new times in the indexes of Git, which would otherwise take the files for modified.
+fn update_git_indexes(workspace: &Workspace, times: &BTreeMap<Vec<u8>, i64>) {
+    let mut changes = HashMap::new();
+    for source in workspace.sources.iter().filter(|source| source.is_movable) {
+        let old_ns = source.record.modified_ns;
+        if let Some(&new_ns) = times.get(&machine_path(workspace, source))
+            && new_ns != old_ns
+        {
+            changes.insert(source.path.as_path(), TimeChange { old_ns, new_ns });
+        }
+    }
+    if !changes.is_empty()
+        && let Ok(root) = workspace.bind.open_directory()
+    {
+        let paths = workspace.sources.iter().map(|source| source.path.as_path());
+        update_index_times(&root, paths.filter(|path| path.ends_with(".git")), &changes);
+    }
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use super::budget::Budget;
 
 /// The number of bytes before the object ID in each entry of the index. They contain the times,
 /// device, inode, mode, owner and size of a file.
-const METADATA_BYTES: usize = 40;
+pub const METADATA_BYTES: usize = 40;
 
 /// The flag bit of a Git index entry that indicates two additional bytes of flags.
 const EXTENDED_FLAG: u16 = 0x4000;
@@ -15,6 +15,8 @@ const EXTENDED_FLAG: u16 = 0x4000;
 pub struct Index {
     /// The paths of the tracked files, sorted by bytes.
     pub paths: Vec<Vec<u8>>,
+    /// The position of each path's entry in the file.
+    pub starts: Vec<usize>,
     /// For a split index, the name of the file with the other paths.
     pub shared_file: Option<String>,
 }
@@ -28,6 +30,7 @@ pub fn parse_index(index: &[u8], id_bytes: usize, budget: &mut Budget) -> Option
         return None;
     }
     let mut paths: Vec<Vec<u8>> = Vec::new();
+    let mut starts = Vec::new();
     for _ in 0..count {
         let entry = rest;
         let flags_at = METADATA_BYTES + id_bytes;
@@ -59,7 +62,10 @@ pub fn parse_index(index: &[u8], id_bytes: usize, budget: &mut Budget) -> Option
             Some(last) if *last > path => return None,
             // In a split index, this replaces an entry of the shared file.
             _ if path.is_empty() => {}
-            _ => paths.push(path),
+            _ => {
+                paths.push(path);
+                starts.push(index.len() - entry.len());
+            }
         }
     }
     let mut shared_file = None;
@@ -74,7 +80,7 @@ pub fn parse_index(index: &[u8], id_bytes: usize, budget: &mut Budget) -> Option
         }
         rest = after;
     }
-    Some(Index { paths, shared_file })
+    Some(Index { paths, starts, shared_file })
 }
 
 fn number(bytes: &[u8]) -> Option<u32> {
