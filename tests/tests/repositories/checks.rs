@@ -175,11 +175,16 @@ fn no_trigger_hides_a_check_from_the_summary(world: &World) {
 }
 
 fn a_broken_directory_stays_red_until_it_passes(world: &World) {
-    let script = format!("curl --fail --silent --noproxy '*' {}/api-service", world.forge.url);
+    let script = format!("curl --fail {}/api-service", world.forge.url);
+    world.is_away("/api-service");
     let api = pipeline("api", "event == 'push' && 'api/**'.pathChanged()", &script);
     let lint = pipeline("lint", "event == 'pull_request' && 'web/**'.pathChanged()", "true");
     let files = [(".tekton/api.yaml", &*api), (".tekton/lint.yaml", &lint), ("web/a", "1")];
     let repository = world.repository("carry", &["--forge", "github", "--poll", "0"], &files);
+    world.knows(
+        "/api/v3/repos/o/carry/collaborators/hubot/permission",
+        r#"{"permission": "write"}"#,
+    );
     let mut head = ZERO.to_owned();
     let mut push = |path: &str, message: &str, started: &[&str]| {
         let commit = repository.commit("topic-6", &[(path, message)], message);
