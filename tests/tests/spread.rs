@@ -219,6 +219,21 @@ fn a_conflict_also_shows_in_a_local_run() {
 }
 
 #[test]
+fn a_task_that_only_reads_has_no_conflict_because_of_its_fs_group() {
+    let tasks = [
+        task("clone", &[], "umask 022; echo 'echo built' > wrapper"),
+        task("build", &["clone"], "chmod 700 wrapper"),
+        task("lint", &["clone"], "stat -c %a wrapper"),
+        task("package", &["build", "lint"], "./wrapper"),
+    ];
+    let mut run: Value =
+        serde_json::from_str(&pipeline(&json!({SEPARATE: "true"}), &tasks)).unwrap();
+    run["spec"]["taskRunTemplate"] = json!({"podTemplate": {"securityContext": {"fsGroup": 2000}}});
+    let output = Tenon::host().run(&run.to_string(), &["-o", "json"]).expect(0);
+    assert_eq!(output.log(), ["664", "built"]);
+}
+
+#[test]
 fn an_ordinary_user_passes_on_the_private_files_of_steps_with_other_users() {
     let as_user = |mut task: Value| {
         task["taskSpec"]["steps"][0]["securityContext"] = json!({"runAsUser": 1000});
