@@ -92,7 +92,8 @@ impl CommitChecks {
             let affected = deciding.iter().filter(is_affected);
             pending.extend(affected.flat_map(|suite| self.list_summaries_of(suite)));
             pending.insert(common.clone());
-            if event.is_proposal() {
+            // The name of a merge group's summary is unknown until its main branch is.
+            if event.number.is_some() || event.is_proposal() && !event.main_branch.is_empty() {
                 let name = self.name_of(Some(&name_summary_of(event)));
                 places.entry(name.clone()).or_default().push(Place::of(event));
                 pending.insert(name);
