@@ -16,10 +16,11 @@ use tenon_tekton::k8s::{CsiVolumeSource, ObjectMeta, PodTemplate, ServiceAccount
 use tenon_tekton::pipelinerun::{apply_results, is_custom_task, prepare, propagate_results};
 use tenon_tekton::pod::{DIRECTORY_CLAIM, DIRECTORY_DRIVER, NATIVE_IMAGE};
 use tenon_tekton::rejection::Rejection;
-use tenon_tekton::resultref::in_value;
+use tenon_tekton::resultref::{expressions, in_value};
 use tenon_tekton::results::{Producer, replacements, resolve_some};
 use tenon_tekton::snapshots::initial_snapshots;
 use tenon_tekton::substitute::{Kinds, Replacements, apply_to_pipeline_spec};
+use tenon_tekton::task_variables::TaskVariable;
 use tenon_tekton::v1::{
     Param, PipelineRun, PipelineSpec, PipelineTask, TaskRun, TaskRunResult, TaskSpec,
     WorkspaceBinding,
@@ -265,6 +266,19 @@ impl Submission {
                 }
                 with.set(format!("tasks.{name}.reason"), reason.clone());
                 with.set(format!("tasks.{name}.matrix.length"), runs(name).len().to_string());
+            }
+            if self.generation() >= Some(18) {
+                let text = serde_json::to_string(&task.params).unwrap_or_default();
+                for expression in expressions(&text) {
+                    if let Some(TaskVariable::ResultLength { task: name, result }) =
+                        TaskVariable::parse(expression)
+                        && is_kept(name)
+                    {
+                        let written = runs(name).into_iter().flat_map(|(_, results)| results);
+                        let count = written.filter(|other| other.name == result).count();
+                        with.set(expression, count.to_string());
+                    }
+                }
             }
             apply_results(task, &with);
             task.run_after.retain(|name| !is_kept(name));

@@ -145,6 +145,24 @@ fn a_rerun_can_be_converted_to_a_single_object() {
 }
 
 #[test]
+fn a_rerun_on_a_cluster_gets_the_lengths_of_a_kept_matrix() {
+    let lengths = "$(tasks.fan.matrix.length) $(tasks.fan.matrix.r.length)";
+    let rows = json!({"params": [{"name": "m", "value": ["x", "y", "z"]}]});
+    let params = json!([{"name": "p", "value": lengths}]);
+    let run = pipeline(json!({"tasks": [
+        task("fan", &["r"], json!({"matrix": rows})),
+        task("broken", &[], json!({"runAfter": ["fan"], "params": params})),
+    ]}));
+    let first = first_run(&run);
+    let submission = delegated(run);
+    let rerun = Rerun::from_failed(&submission, &first.engine.objects(RUN)).expect("a rerun");
+    let rest = whole(&submission.again(AGAIN, rerun)).expect("one object");
+    let RunObject::PipelineRun(run) = &rest.run else { panic!("{:?}", rest.run) };
+    let spec = run.spec.pipeline_spec.as_ref().expect("an embedded Pipeline");
+    assert_eq!(spec.tasks[0].params[0].value.as_str(), Some("3 2"));
+}
+
+#[test]
 fn a_rerun_on_a_cluster_repeats_tasks_that_used_volumes() {
     let in_volume = |name: &str, after: &[&str]| {
         task(
