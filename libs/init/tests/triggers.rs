@@ -246,6 +246,13 @@ fn a_service_only_ignores_the_services_that_it_does_not_use() {
 }
 
 #[test]
+fn a_large_change_of_other_files_starts_no_deployment() {
+    let files = |count| (0..count).map(|n| format!(" docs/{n}.md")).collect::<String>();
+    let events = [format!("no push main{}", files(3_000)), format!("push main{}", files(3_001))];
+    assert_events(&workflow("{push: {paths: ['api/**']}}"), &[&events[0], &events[1]]);
+}
+
+#[test]
 fn prettier_has_nothing_to_change() {
     let created = workflow("[push, workflow_dispatch]");
     for text in [&created.plan.pipeline, &created.plan.triggers] {

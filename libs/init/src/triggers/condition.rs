@@ -13,9 +13,10 @@ pub enum Condition {
 }
 
 impl Condition {
-    /// Returns the condition for more changed files than GitHub compares. They bypass path filters.
+    /// Returns the condition for changes that bypass path filters. With more files, the filters of a
+    /// large project could exceed the limit of operations for one event.
     pub fn too_many_changes() -> Condition {
-        Condition::Cel("size(files.all) > 300".to_owned())
+        Condition::Cel("size(files.all) > 3000".to_owned())
     }
 
     pub fn negate(self) -> Condition {
