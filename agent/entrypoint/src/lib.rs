@@ -16,6 +16,7 @@ pub mod cache_job;
 pub mod container_processes;
 pub mod frame;
 pub mod fs_group;
+pub mod git_settings;
 mod image_launch;
 mod launch;
 pub mod lent;

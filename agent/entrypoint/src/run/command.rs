@@ -11,7 +11,7 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
-use tenon_entrypoint::Spec;
+use tenon_entrypoint::{Spec, git_settings};
 
 use crate::sys::{self, Exit};
 
@@ -38,7 +38,9 @@ impl Command {
     pub fn environment(spec: &Spec) -> BTreeMap<OsString, OsString> {
         let mut env: BTreeMap<OsString, OsString> = std::env::vars_os().collect();
         for (name, value) in &spec.env {
-            env.insert(name.into(), value.into());
+            let of_image = env.get(OsStr::new(name)).map(OsString::as_os_str);
+            let value = git_settings::merge_variable(name, value, of_image);
+            env.insert(name.into(), value);
         }
         if spec.others_files && !env.contains_key(OsStr::new("GIT_CONFIG_COUNT")) {
             for (name, value) in TRUST_ALL_DIRECTORIES {

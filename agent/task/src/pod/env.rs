@@ -3,6 +3,7 @@
 //!
 //! The error messages are those of the kubelet.
 
+use tenon_entrypoint::git_settings;
 use tenon_proto::agent::v1::{AttemptId, ContinuedRun};
 use tenon_tekton::budget::{Budget, Exceeded};
 use tenon_tekton::k8s::{EnvFromSource, EnvVar, KeySelector, ResourceRequirements, Volume};
@@ -14,11 +15,6 @@ use super::materials::{ConfigMapValues, SecretValues};
 use super::{BuildError, Env, Materials, PodRefusal, quantity};
 use super::{MachineContext, RECORD_DIR, VisibleFiles};
 use crate::record::MASK_FILE;
-
-/// With these settings, Git's index stays valid in a copy of a repository, in which the files have
-/// other inodes and owners. Unlike `GIT_CONFIG_COUNT`, which steps often set themselves, their variable
-/// works with all versions of Git.
-const GIT_INDEX_SETTINGS: &str = "'core.checkStat=minimal' 'core.trustctime=false'";
 
 /// Returns whether a task can get the files of a volume as a copy, or with other owners.
 fn may_be_copied(volume: &Volume) -> bool {
@@ -44,7 +40,7 @@ pub fn environment(
         built.set(name, value);
     }
     if pod.volumes.iter().any(may_be_copied) {
-        built.set("GIT_CONFIG_PARAMETERS", GIT_INDEX_SETTINGS.to_owned());
+        built.set(git_settings::VARIABLE, git_settings::DEFAULTS.to_owned());
     }
     if let Some(traceparent) = materials.traceparents.get(container) {
         built.set("TRACEPARENT", traceparent.clone());
