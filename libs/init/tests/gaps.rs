@@ -284,6 +284,40 @@ a: {if: github.head_ref != 'docs', steps: [{run: make}]}
 }
 
 #[test]
+fn a_gate_that_fails_after_a_skipped_job_is_a_gap_instead_of_always_failing() {
+    let skipped = "contains(needs.*.result, 'skipped')";
+    for gate in [
+        format!("if: always(), steps: [{{run: make}}, {{if: \"{skipped}\", run: exit 7}}]"),
+        format!("if: \"always() && {skipped}\", steps: [{{run: exit 7}}]"),
+    ] {
+        let created = import_job(&format!(
+            "a: {{if: github.head_ref != 'docs', steps: [{{run: make}}]}}
+  check: {{needs: a, {gate}}}"
+        ));
+        assert_eq!(created.plan.gaps.len(), 1, "{gate}");
+        let is_failing = |task: &&str| created.commands(task).lines().any(|line| line == "exit 7");
+        assert!(!created.enabled().iter().any(is_failing), "{gate}");
+    }
+}
+
+#[test]
+fn a_gate_never_takes_a_skipped_job_for_a_successful_one() {
+    let import_gate = |value: &str| {
+        import_job(&format!(
+            "a: {{if: github.head_ref != 'docs', steps: [{{run: make}}]}}
+  b: {{needs: a, steps: [{{run: make test}}]}}
+  gate: {{needs: b, if: always(), steps: [{{run: \"test ${{{{ {value} }}}} = false\"}}]}}"
+        ))
+    };
+    for value in ["needs.b.result != 'success'", "contains(needs.*.result, 'skipped')"] {
+        assert_fails(&import_gate(value), &format!("{WORKFLOW}:6:"), ".result");
+    }
+    for value in ["needs.b.result == 'failure'", "contains(needs.*.result, 'cancelled')"] {
+        assert_eq!(import_gate(value).plan.gaps, []);
+    }
+}
+
+#[test]
 fn rules_with_the_same_settings_are_accepted() {
     let text = "\
 test:

@@ -75,8 +75,9 @@ pub fn disable_if_unknown(workflow: &Workflow<'_>, job: &mut Job, node: &Node) -
     let status = workflow.needs_status(&job.id, node);
     let is_unknown = context.evaluate_condition(text, status) == Value::Unknown;
     // The condition of a called job is evaluated again for each combination of its caller.
+    let is_gate = is_unknown && context.needs_skipped_job(text, status);
     let is_likely = context.condition_for(workflow.event, text, status).truth() == Some(true)
-        || only_lacks_results(text)
+        || only_lacks_results(text) && !is_gate
         || text.contains("matrix");
     let needs_undecided = job.needs.iter().any(|need| workflow.undecided.contains(need))
         && context.evaluate_condition(text, Status::Skipped).truth() == Some(false);
@@ -85,9 +86,10 @@ pub fn disable_if_unknown(workflow: &Workflow<'_>, job: &mut Job, node: &Node) -
         node.items_of("steps").into_iter().filter(|step| step.has("run")).collect();
     let variables = [workflow.root, node].into_iter().filter_map(|owner| owner.get("env"));
     let has_secrets = variables.chain(scripts.iter().copied()).any(|part| part.mentions("secrets"));
+    // The name of a gate suggests a check, so only its commands count.
     if (is_unknown || needs_undecided)
         && !scripts.is_empty()
-        && !may_run_undecided(&job.id, node, has_secrets, !is_undecided)
+        && !may_run_undecided(&job.id, node, has_secrets || is_gate, !is_undecided)
     {
         job.disabled = Some(Disabled::Uncertain(UNKNOWN_CONDITION.to_owned()));
     }

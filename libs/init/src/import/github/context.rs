@@ -127,6 +127,9 @@ pub struct JobContext<'a> {
     /// True while a condition is evaluated that does not name this repository. The project may be a
     /// fork, whose name must not turn off the checks.
     pub is_repository_hidden: bool,
+    /// True while jobs that some runs skip count as successful, for example in an expression that only
+    /// asks whether they have failed.
+    pub ignores_skips: bool,
     /// The variables that are not set, because their values cannot be translated.
     pub unknown_env: BTreeSet<String>,
 }
@@ -156,6 +159,7 @@ impl<'a> JobContext<'a> {
             is_env_dynamic: false,
             has_default_params: false,
             is_repository_hidden: false,
+            ignores_skips: false,
             unknown_env: BTreeSet::new(),
         }
     }
@@ -208,12 +212,25 @@ impl<'a> JobContext<'a> {
         let condition = step.text_of("if").unwrap_or("true");
         let value = self.condition(condition, status);
         let is_check = || step.text_of("run").is_some_and(runs_checks);
-        if value != Value::Unknown || !only_lacks_results(condition) && !is_check() {
+        if value != Value::Unknown {
+            return value;
+        }
+        let is_likely = only_lacks_results(condition) && !self.needs_skipped_job(condition, status);
+        if !is_likely && !is_check() {
             return value;
         }
         let message = "the condition cannot be evaluated, so it counts as true";
         self.note(step, codes::INIT_CONDITION, message);
         self.assume_true(condition, status)
+    }
+
+    /// Returns whether an unknown condition is false if no needed job is skipped. A gate fails under
+    /// such a condition, so it must not count as true.
+    pub fn needs_skipped_job(&mut self, condition: &str, status: Status) -> bool {
+        let outer = std::mem::replace(&mut self.ignores_skips, true);
+        let value = self.evaluate_condition(condition, status);
+        self.ignores_skips = outer;
+        value.truth() == Some(false)
     }
 
     /// Evaluates an `if` condition for one event.
@@ -284,6 +301,17 @@ impl<'a> JobContext<'a> {
     }
 
     fn evaluate(&mut self, expression: &str, target: Target) -> Value {
+        let text = expression.to_ascii_lowercase();
+        let names = |results: [&str; 2]| results.iter().any(|result| text.contains(result));
+        let asks = names(["'failure'", "'cancelled'"]) && !names(["success", "skipped"]);
+        let outer = self.ignores_skips;
+        self.ignores_skips |= asks;
+        let value = self.evaluate_for_target(expression, target);
+        self.ignores_skips = outer;
+        value
+    }
+
+    fn evaluate_for_target(&mut self, expression: &str, target: Target) -> Value {
         let budget = &self.workflow.project.budget;
         if target == Target::Quoted && self.has_run_script {
             self.is_env_dynamic = true;

@@ -321,9 +321,15 @@ impl JobContext<'_> {
         }
         let is_skipped = |job: &str| self.workflow.skipped.contains(job);
         let result = |job: &&str| if is_skipped(job) { "skipped" } else { "success" };
+        // Only a function such as `always()` lets a job run after a skipped one.
+        let sees_skips = self.job.text_of("if").is_some_and(|condition| condition.contains("()"));
+        let is_open = |job: &&str| {
+            sees_skips && !self.ignores_skips && self.workflow.conditional.contains(*job)
+        };
         match (needs.iter().find(|job| job.eq_ignore_ascii_case(id)), property) {
+            (_, ["result"]) if id == "*" && needs.iter().any(is_open) => Value::Unknown,
             (_, ["result"]) if id == "*" => Value::Known(needs.iter().map(result).collect()),
-            (Some(job), ["result"]) if self.workflow.conditional.contains(*job) => Value::Unknown,
+            (Some(job), ["result"]) if is_open(job) => Value::Unknown,
             (Some(job), ["result"]) => Value::text(result(job)),
             (_, ["outputs", name]) if id == "*" || *name == "*" => Value::Unknown,
             (Some(job), ["outputs", name]) if self.is_output_unknown(job, name) => Value::Unknown,

@@ -66,7 +66,7 @@ struct Workflow<'a> {
     /// The jobs that are skipped or wait for a skipped job, even indirectly. GitHub skips all jobs
     /// that need them, unless their conditions call a function such as `always()`.
     after_skip: BTreeSet<String>,
-    /// The jobs whose conditions are evaluated in each run.
+    /// The jobs that some runs skip, because of their own conditions or those of the jobs they need.
     conditional: BTreeSet<String>,
     /// The jobs of which it is unknown whether GitHub runs them for an ordinary change.
     undecided: BTreeSet<String>,
@@ -227,7 +227,10 @@ fn translate_job(
     if !is_skipped && (workflow.is_needed(id) || !job.variants.is_empty()) {
         conditions::add_guard(workflow, job, node, notes);
     }
-    workflow.conditional.extend(job.guard.is_some().then(|| id.to_owned()));
+    let follows_skips = !is_skipped && !job.runs_after_skip;
+    let is_conditional = job.guard.is_some()
+        || follows_skips && job.needs.iter().any(|need| workflow.conditional.contains(need));
+    workflow.conditional.extend(is_conditional.then(|| id.to_owned()));
     let is_incomplete = job.is_incomplete() || reads_wrong_outputs || is_deployment && !is_skipped;
     workflow.incomplete.extend(is_incomplete.then(|| id.to_owned()));
 }
