@@ -100,6 +100,28 @@ pages: {script: [ls]}"#,
 }
 
 #[test]
+fn a_blocking_manual_job_holds_back_the_later_stages_except_for_checks() {
+    for (manual, blocks) in [
+        ("when: manual, allow_failure: false", true),
+        ("rules: [{when: manual}]", true),
+        ("rules: [{when: manual, allow_failure: true}]", false),
+        ("when: manual", false),
+    ] {
+        let created = import(&format!(
+            "
+stages: [one, two]
+approve: {{stage: one, script: [ls], {manual}}}
+wipe: {{stage: two, script: [./wipe.sh]}}
+early: {{stage: two, script: [ls], needs: []}}
+unit: {{stage: two, script: [pytest]}}"
+        ));
+        let enabled = created.enabled();
+        assert_eq!(enabled.contains(&"wipe"), !blocks, "{manual}");
+        assert!(enabled.contains(&"early") && enabled.contains(&"unit"), "{enabled:?}");
+    }
+}
+
+#[test]
 fn invalid_files_are_rejected_with_the_cause() {
     for (text, expected) in [
         ("a: {extends: b}\nb: {extends: a}", "form a cycle"),

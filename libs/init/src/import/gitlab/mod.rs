@@ -109,6 +109,7 @@ pub fn translate(
         file.jobs
             .push(planned.map_err(|exceeded| limit_note(exceeded, &definition.node.location))?);
     }
+    disable_blocked_jobs(&mut file.jobs);
     file.cache_transfers = caches::find_transfers(&file.jobs, &project.budget);
     let is_active =
         |job: &&PlannedJob<'_>| matches!(job.disabled, None | Some(Disabled::Uncertain(_)));
@@ -213,6 +214,23 @@ fn find_unknown_condition(
     let has_secrets = shell::variables(&commands(node, &SCRIPT_KEYS)).any(is_secret_name);
     (!may_run_undecided(id, node, has_secrets, is_likely))
         .then(|| Disabled::Uncertain(UNKNOWN_CONDITION.to_owned()))
+}
+
+/// Disables the jobs that wait for a manual job of an earlier stage, unless they are safe to run.
+fn disable_blocked_jobs(jobs: &mut [PlannedJob<'_>]) {
+    let blocking = jobs.iter().filter(|job| {
+        job.instances.iter().any(|it| it.decision.blocks_later_stages(&job.definition.node))
+    });
+    let first = blocking.filter_map(|job| Some((job.stage?, job.definition.id.clone()))).min();
+    let Some((stage, manual)) = first else { return };
+    for job in jobs.iter_mut().filter(|job| job.disabled.is_none() && job.stage > Some(stage)) {
+        let Definition { id, node, .. } = job.definition;
+        let has_secrets = shell::variables(&commands(node, &SCRIPT_KEYS)).any(is_secret_name);
+        if !node.has("needs") && !may_run_undecided(id, node, has_secrets, false) {
+            let reason = format!("it waits for the manual job {manual}");
+            job.disabled = Some(Disabled::deployment(id, node, &reason));
+        }
+    }
 }
 
 /// Returns whether later jobs receive files or variables from a job.

@@ -13,6 +13,7 @@ use crate::{Note, codes};
 /// The reason for disabling a job that is not part of the pipeline.
 pub const EXCLUDED: &str =
     "its rules exclude merge requests and pushes to branches other than the default one";
+const MANUAL: &str = "it is started manually";
 /// The keys of a rule that affect the result of a job.
 const SETTINGS: [&str; 2] = ["variables", "allow_failure"];
 
@@ -59,6 +60,20 @@ pub struct Decision<'a> {
     pub is_only_for_tags: bool,
     /// True if the instance may be part of a merge request pipeline.
     pub is_for_merge_requests: bool,
+}
+
+impl Decision<'_> {
+    /// Returns whether the later stages wait until somebody starts the instance. A manual job is
+    /// optional by default, unless a rule makes it manual.
+    pub fn blocks_later_stages(&self, job: &Node) -> bool {
+        let allow_failure =
+            self.rule.into_iter().chain([job]).find_map(|it| it.get("allow_failure"));
+        let is_optional = allow_failure.map_or_else(
+            || self.rule.is_none_or(|rule| !rule.has("when")),
+            |value| value.text() == Some("true"),
+        );
+        self.inactive == Some(MANUAL) && !is_optional
+    }
 }
 
 /// Returns the pipelines that `workflow:rules` allows. If it allows no ordinary change, those are
@@ -177,7 +192,7 @@ fn settings<'a>(decision: &Decision<'a>) -> (Vec<(&'a str, &'a str)>, Option<&'a
 pub fn inactive_reason(when: Option<&str>) -> Option<&'static str> {
     match when? {
         "never" => Some(EXCLUDED),
-        "manual" => Some("it is started manually"),
+        "manual" => Some(MANUAL),
         "on_failure" => Some("it runs only after a failure"),
         _ => None,
     }
