@@ -203,11 +203,15 @@ fn a_conflict_only_fails_the_task_that_reads_it() {
     let (fleet, _agents) = three_agents();
     check_conflicts(|yaml, args| fleet.run(yaml, args));
     let listed = fleet.ask(&["runs", "files", "latest", "w"]).expect(0);
-    assert!(listed.stdout.contains("both") && !listed.stdout.contains("log"), "{}", listed.stdout);
+    assert!(listed.stdout.contains("both") && !listed.stdout.contains(" log"), "{}", listed.stdout);
     assert!(listed.stderr.contains("incomplete"), "{}", listed.stderr);
     let all = fleet.ask(&["runs", "files", "latest", "w", "--to", "all"]).expect(5);
     assert!(all.stderr.contains("claim/conflict"), "{}", all.stderr);
     assert!(fleet.tenon.dir().join("all/both").exists());
+    for task in ["lint", "test"] {
+        let version = fleet.tenon.dir().join(format!("all/.tenon-conflicts/{task}/log"));
+        assert_eq!(std::fs::read_to_string(version).unwrap(), format!("start\n{task}\n"));
+    }
     fleet.ask(&["runs", "files", "latest", "w", "--only", "both", "--to", "one"]).expect(0);
 }
 

@@ -45,7 +45,7 @@ pub fn merge(job: &MergeJob, store: &dyn ChunkStore) -> Result<MergedSnapshot, E
     let sources = sources_of(job)?;
     let (base, layers) = sources.split_at(usize::from(job.base.is_some()));
     let follows = |later: usize, earlier: usize| job.follows(later, earlier);
-    tenon_blobs::merge(base.first().copied(), layers, &follows, store)
+    tenon_blobs::merge(base.first().copied(), layers, &job.writers, &follows, store)
 }
 
 /// Does the merges of a coordinator until it stops. `merge_and_store` returns a snapshot that is

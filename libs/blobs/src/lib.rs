@@ -49,7 +49,7 @@ pub use glob::{Globs, MAX_SEARCH_COST, SearchCost, TooManyPatterns};
 pub use ignore::Ignore;
 pub use index::SnapshotIndex;
 pub use inventory::{EntryKind, Fingerprint, Inventory};
-pub use layers::{AccessGrant, Conflict, MergedSnapshot, merge, save_layer};
+pub use layers::{AccessGrant, Conflict, MergedSnapshot, VERSIONS_DIRECTORY, merge, save_layer};
 pub use links::{ConfinedLinks, link_destination};
 pub use local::{DamagedArea, LocalStore, StoreSize, SweepResult};
 pub use manifest::Meta;

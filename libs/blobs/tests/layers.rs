@@ -17,6 +17,8 @@ struct Project {
     base: SnapshotId,
     /// Each layer, with the indexes of the layers that it has seen.
     layers: Vec<(SnapshotId, Vec<usize>)>,
+    /// The names of the layers. Without them, a merge keeps no versions of conflicting files.
+    names: Vec<String>,
     options: Options,
 }
 
@@ -36,13 +38,13 @@ impl Project {
         shell(&dir, script);
         let options = Options { sync: false, ..Options::default() };
         let base = save(&dir, &store, None, &options).unwrap().id;
-        Project { home, store, base, layers: Vec::new(), options }
+        Project { home, store, base, layers: Vec::new(), names: Vec::new(), options }
     }
 
     fn merge(&self, selected: &[usize]) -> MergedSnapshot {
         let ids: Vec<SnapshotId> = selected.iter().map(|index| self.layers[*index].0).collect();
         let follows = |a: usize, b: usize| self.layers[selected[a]].1.contains(&selected[b]);
-        let merged = merge(Some(self.base), &ids, &follows, &self.store).unwrap();
+        let merged = merge(Some(self.base), &ids, &self.names, &follows, &self.store).unwrap();
         merged.description.store(merged.id, &self.store).unwrap();
         merged
     }
@@ -98,6 +100,21 @@ fn a_sequence_of_layers_gives_exactly_the_files_of_one_directory() {
         let copy = project.task(&Vec::from_iter(0..count), script);
         assert_same(&list_tree(&copy), &list_tree(&project.restore_all()));
     }
+}
+
+#[test]
+fn each_version_of_a_conflicting_file_is_kept_under_the_name_of_its_task() {
+    let mut project = Project::new("mkdir out; echo 0 >log");
+    project.task(&[], "echo a >>log; rm -r out; echo a >x; echo a >.eslintcache; touch own");
+    project.task(&[], "echo b >>log; echo b >out/f; mkdir x; echo b >x/f; echo b >.eslintcache");
+    project.names = vec!["test(a/b)".to_owned(); 2];
+    let dir = project.restore_all();
+    assert_eq!(shell(&dir, "ls"), "own");
+    assert_eq!(
+        shell(&dir, "cd .tenon-conflicts; grep -r '[ab]' . | LC_ALL=C sort | xargs"),
+        "./test(a_b)/log:a ./test(a_b)/x:a \
+         ./test(a_b)~1/log:b ./test(a_b)~1/out/f:b ./test(a_b)~1/x/f:b"
+    );
 }
 
 #[test]

@@ -89,7 +89,7 @@ pub fn merge_and_print(mut arguments: impl Iterator<Item = String>) -> Result<()
     let (base, layers) = sources.split_first().ok_or_else(usage)?;
     let failed = |error| format!("merge: {error}");
     let began = Instant::now();
-    let merged = merge(Some(*base), layers, &|_, _| false, &store).map_err(failed)?;
+    let merged = merge(Some(*base), layers, &[], &|_, _| false, &store).map_err(failed)?;
     merged.description.store(merged.id, &store).map_err(failed)?;
     let seconds = began.elapsed().as_secs_f64();
     println!("{}", serde_json::json!([merged.id.to_string(), seconds, own_peak_resident()?]));

@@ -4,7 +4,7 @@ use std::path::{Component, Path, PathBuf};
 
 use serde::Serialize;
 use serde_json::json;
-use tenon_blobs::{ChunkStore, Entry, Options, SnapshotId, list, restore_into};
+use tenon_blobs::{ChunkStore, Entry, Options, SnapshotId, VERSIONS_DIRECTORY, list, restore_into};
 use tenon_engine::Time;
 use tenon_engine::cluster_run::{BACKEND, CLUSTER};
 use tenon_engine::codes::CLAIM_CONFLICT;
@@ -136,6 +136,7 @@ fn check_complete(runs: &dyn RunSource, wanted: &FilesRequest<'_>) -> Result<(),
     };
     let only: PathBuf = wanted.only.components().filter(is_name).collect();
     let is_affected = only.starts_with(incomplete) || Path::new(incomplete).starts_with(&only);
+    let is_affected = is_affected && !only.starts_with(VERSIONS_DIRECTORY);
     // A single file that exists has no conflict.
     let is_file = || {
         let listed = runs.files(&FilesRequest { to: None, quiet: true, ..*wanted });
@@ -145,12 +146,12 @@ fn check_complete(runs: &dyn RunSource, wanted: &FilesRequest<'_>) -> Result<(),
         return Ok(());
     }
     let message = format!(
-        "the download of workspace {name} is incomplete: it has no version of the files that \
-         parallel tasks have changed in different ways"
+        "the download of workspace {name} is incomplete: parallel tasks have changed files in \
+         different ways; the version of each task is in {VERSIONS_DIRECTORY}/TASK of the workspace"
     );
     Err(Failure::new(Exit::TaskFailed, message).code(CLAIM_CONFLICT).hint(
         "give each task its own file, order the tasks with runAfter, or list the paths in the \
-         annotation tenon.dev/private-paths; to keep each task's version, save it as an artifact",
+         annotation tenon.dev/private-paths",
     ))
 }
 

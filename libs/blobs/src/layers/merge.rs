@@ -1,7 +1,7 @@
 //! Applies layers to a snapshot. The layers are kept in memory, and the snapshot is read as a stream.
 //!
 //! Independent layers can make the same change. If they make different ones, the result lacks the
-//! entry, and names it as a conflict. It never contains the version of only one of them.
+//! entry, and names it as a conflict. Their versions are then in a separate directory.
 
 use std::collections::HashSet;
 
@@ -11,8 +11,8 @@ use super::conflicts::{self, Conflict};
 use super::equivalence::Equivalence;
 use super::links::Links;
 use super::register::Follows;
-use super::times;
 use super::tree::{Content, Entry, EntryBudget, TreePath, TreeReader, TreeWriter};
+use super::{times, versions};
 use crate::manifest::Meta;
 use crate::{ChunkStore, Description, Result, SnapshotId};
 
@@ -32,7 +32,8 @@ pub struct MergedSnapshot {
 /// Applies layers to the snapshot `base`, or to an empty directory.
 ///
 /// `follows(a, b)` returns whether layer `a` started with the changes of layer `b`, which must then
-/// come earlier in `layers`. All layers must have started with the files of `base`.
+/// come earlier in `layers`. All layers must have started with the files of `base`. `names` has a
+/// name for each layer, for its directory in [`VERSIONS_DIRECTORY`](versions::VERSIONS_DIRECTORY).
 ///
 /// # Errors
 ///
@@ -40,6 +41,7 @@ pub struct MergedSnapshot {
 pub fn merge(
     base: Option<SnapshotId>,
     layers: &[SnapshotId],
+    names: &[String],
     follows: &dyn Fn(usize, usize) -> bool,
     store: &dyn ChunkStore,
 ) -> Result<MergedSnapshot> {
@@ -48,6 +50,7 @@ pub fn merge(
     let caches = Caches::find(base, changes.keys(), store)?;
     let conflicts = conflicts::find(&changes, &caches, &Equivalence::new(layers, store), follows)?;
     times::order(&mut changes, &caches, layers.len(), follows);
+    versions::add(&mut changes, &conflicts.found, names);
     let mut base = base.map(|id| TreeReader::new(id, store, &budget)).transpose()?;
     let mut read_base = || base.as_mut().map_or(Ok(None), TreeReader::next);
     let (links, omitted) = (Links::new(&changes, follows), conflicts.omitted);

@@ -21,8 +21,10 @@ mod register;
 mod save;
 mod times;
 mod tree;
+mod versions;
 
 pub use conflicts::Conflict;
 pub use grants::AccessGrant;
 pub use merge::{MergedSnapshot, merge};
 pub use save::save_layer;
+pub use versions::VERSIONS_DIRECTORY;
