@@ -191,6 +191,17 @@ fn equal_appends_conflict_in_empty_and_large_files_but_not_in_the_configuration_
 }
 
 #[test]
+fn lock_files_that_have_grown_only_conflict_if_they_differ() {
+    let mut project = Project::new("mkdir api; : >yarn.lock; echo a >api/go.sum; echo a >uv.lock");
+    for package in ["b", "c"] {
+        let install = "echo a >yarn.lock; printf 'a\\nb\\n' >api/go.sum";
+        project.task(&[], &format!("{install}; printf 'a\\n{package}\\n' >uv.lock"));
+    }
+    assert_eq!(project.conflicts(), ["uv.lock [0, 1]"]);
+    assert_eq!(shell(&project.restore_all(), "cat yarn.lock api/go.sum | xargs"), "a a b");
+}
+
+#[test]
 fn new_directories_and_equal_new_files_are_merged_despite_other_umasks() {
     let mut project = Project::new("true");
     project.task(&[], "mkdir -p reports; touch reports/a reports/.keep");

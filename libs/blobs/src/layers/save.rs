@@ -22,6 +22,21 @@ use crate::{
     sys,
 };
 
+/// The files in which package managers record the versions of dependencies.
+const LOCK_FILES: [&[u8]; 11] = [
+    b"Cargo.lock",
+    b"Gemfile.lock",
+    b"bun.lock",
+    b"composer.lock",
+    b"go.sum",
+    b"go.work.sum",
+    b"package-lock.json",
+    b"pnpm-lock.yaml",
+    b"poetry.lock",
+    b"uv.lock",
+    b"yarn.lock",
+];
+
 /// The entries of a layer by their paths.
 type Changes = BTreeMap<TreePath, (Entry, Marks)>;
 
@@ -201,10 +216,9 @@ impl Comparison<'_> {
             .with_if(Flag::SameTime, is_same_time)
             .with_if(Flag::Relinked, is_relinked)
             .with_if(Flag::Edited, !is_directory && (!is_same_content || new.mtime > old.mtime))
-            // Git rewrites its files, so two equal commands have the effect of one.
             .with_if(
                 Flag::Appended,
-                content == ContentChange::Appended && !git::is_in_repository(&is.path),
+                content == ContentChange::Appended && !is_always_rewritten(&is.path),
             );
         marks.granted_mode = granted.mode;
         if is_same_content && !is_directory {
@@ -259,6 +273,12 @@ impl Comparison<'_> {
         let old = StoredFile::new(self.store, self.start, &path).read(segments)?;
         Ok(git::staged_files(&old) == Some(new))
     }
+}
+
+/// Returns whether tools always write the whole file, even if it only grows at its end. Two equal
+/// commands then have the effect of one.
+fn is_always_rewritten(path: &TreePath) -> bool {
+    git::is_in_repository(path) || LOCK_FILES.contains(&path.name())
 }
 
 /// Returns whether a save omits an entry although it may exist.
