@@ -4,6 +4,7 @@
 //! A source with the content that a cache has recorded gets the recorded time back. Every other
 //! source must be newer than all files in the cache. If the agent may not change the source, or if
 //! the cache comes from a clock that is ahead, the files in the cache become older instead.
+//! A source never becomes older than a possible output in its workspace: see [`super::file_order`].
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs::File;
@@ -17,8 +18,9 @@ use tenon_entrypoint::cache_job::{CacheAction, TimeShift};
 use tenon_task::cache_mounts::{CACHES_DIR, caches_dir};
 use tenon_task::directories::{entries, remove_tree};
 use tenon_task::pod::PodDir;
-use tenon_worktree::{TimeChange, update_index_times};
+use tenon_worktree::{TimeChange, read_index_times, update_index_times};
 
+use super::file_order::{PlannedTime, keep_order};
 use super::sources::{self, Record, Records, Source, Workspace};
 
 /// The name of the file with the earliest modification time that a running attempt allows for each
@@ -77,6 +79,9 @@ pub fn adjust(
             *time = floor.modified_ns.max(*time);
         }
     }
+    for workspace in workspaces.iter().filter(|workspace| workspace.is_own) {
+        restore_order(workspace, &mut times);
+    }
     let actions = workspaces.iter_mut().filter_map(|it| set_times(it, &times)).collect();
     if !baselines.is_empty() {
         let floor = |(path, modified_ns)| Record { path, modified_ns, ..Record::default() };
@@ -118,6 +123,8 @@ fn plan_times(
     for baseline in baselines.iter_mut() {
         for workspace in workspaces {
             let recorded = recorded_times(workspace, baseline);
+            let fixed = workspace.sources.iter().filter(|it| has_order(it) && !it.is_movable);
+            let newest_fixed = fixed.map(|it| it.record.modified_ns).max().unwrap_or(i64::MIN);
             for (source, recorded) in workspace.sources.iter().zip(recorded) {
                 let time = source.record.modified_ns;
                 let has_changed = if source.is_directory {
@@ -126,7 +133,9 @@ fn plan_times(
                 } else {
                     recorded.is_none_or(|it| time < it)
                 };
-                if !source.is_movable && has_changed && time <= baseline.shift.saved {
+                // A file must not overtake one that cannot follow it.
+                let is_fixed = !source.is_movable || has_order(source) && time < newest_fixed;
+                if is_fixed && has_changed && time <= baseline.shift.saved {
                     baseline.shift.limit = baseline.shift.limit.min(time);
                 }
             }
@@ -140,7 +149,7 @@ fn plan_times(
                 let shift = baseline.shift;
                 match recorded[index] {
                     Some(time) => shift.apply(time),
-                    None if current > shift.saved.min(shift.limit) => current,
+                    None if current > shift.saved || current >= shift.limit => current,
                     None => now,
                 }
             });
@@ -150,6 +159,37 @@ fn plan_times(
         }
     }
     times
+}
+
+/// Returns whether a build tool may compare the time of a source with those of other sources.
+fn has_order(source: &Source) -> bool {
+    !source.is_directory
+        && source.leads_to.is_none()
+        && !source.path.iter().any(|name| name == ".git")
+}
+
+fn git_paths(workspace: &Workspace) -> impl Iterator<Item = &Path> {
+    let paths = workspace.sources.iter().map(|source| source.path.as_path());
+    paths.filter(|path| path.ends_with(".git"))
+}
+
+/// Raises the new times of files that would make an outdated output in the workspace look fresh.
+fn restore_order(workspace: &Workspace, times: &mut BTreeMap<Vec<u8>, i64>) {
+    let root = workspace.bind.open_directory();
+    let in_git = root.map(|root| read_index_times(&root, git_paths(workspace))).unwrap_or_default();
+    let files = || workspace.sources.iter().filter(|source| has_order(source));
+    let plan = |source: &Source| {
+        let old_ns = source.record.modified_ns;
+        let new_ns = times.get(&machine_path(workspace, source)).copied().unwrap_or(old_ns);
+        PlannedTime { old_ns, new_ns, is_checked_out: in_git.get(&source.path) == Some(&old_ns) }
+    };
+    let mut planned: Vec<PlannedTime> = files().map(plan).collect();
+    keep_order(&mut planned);
+    for (source, planned) in files().zip(planned) {
+        if let Some(time) = times.get_mut(&machine_path(workspace, source)) {
+            *time = planned.new_ns;
+        }
+    }
 }
 
 /// Returns the recorded time of each source, or `None` if the source has changed.
@@ -202,8 +242,7 @@ fn update_git_indexes(workspace: &Workspace, times: &BTreeMap<Vec<u8>, i64>) {
     if !changes.is_empty()
         && let Ok(root) = workspace.bind.open_directory()
     {
-        let paths = workspace.sources.iter().map(|source| source.path.as_path());
-        update_index_times(&root, paths.filter(|path| path.ends_with(".git")), &changes);
+        update_index_times(&root, git_paths(workspace), &changes);
     }
 }
 
@@ -253,8 +292,18 @@ mod tests {
             let (mut workspaces, mut baselines) = ([self.workspace(is_own)], [baseline]);
             let adjusted = adjust(&dir, self.0.path(), &mut workspaces, &mut baselines).unwrap();
             assert!(is_own || adjusted.actions.is_empty());
-            let time = |index: usize| workspaces[0].sources[index].record.modified_ns;
-            (time(0), time(1), baselines[0].shift)
+            let time = |name: &str| {
+                let source = workspaces[0].sources.iter().find(|it| it.path == Path::new(name));
+                source.unwrap().record.modified_ns
+            };
+            (time("edited"), time("same"), baselines[0].shift)
+        }
+
+        /// Makes Git record the files, as after a checkout.
+        fn add_to_git(&self) {
+            let mut shell = std::process::Command::new("sh");
+            shell.args(["-ec", "git init -q; git add -A"]).env("HOME", self.0.path());
+            assert!(shell.current_dir(self.0.path().join("claim")).status().unwrap().success());
         }
     }
 
@@ -273,10 +322,36 @@ mod tests {
             let baseline = project.save(built + SECOND);
             project.write("same", "same", now_ns());
             project.write("edited", "two", 1000 * SECOND);
+            project.add_to_git();
             let (edited, same, shift) = project.start("a", true, baseline);
             let built = shift.apply(built);
             assert!(same < built && built < edited && edited <= now_ns(), "skew {skew}");
         }
+    }
+
+    #[test]
+    fn an_unchanged_source_stays_newer_than_an_outdated_output_in_the_workspace() {
+        for is_in_git in [false, true] {
+            let project = project(1000 * SECOND);
+            let baseline = project.save(2000 * SECOND);
+            project.write("edited", "an output", 3000 * SECOND);
+            if is_in_git {
+                project.add_to_git();
+            }
+            project.write("same", "same", 4000 * SECOND);
+            let (output, source, _) = project.start("a", true, baseline);
+            assert!(output < source, "in Git: {is_in_git}");
+        }
+    }
+
+    #[test]
+    fn an_outdated_output_stays_older_than_a_source_with_several_names() {
+        let project = project(1500 * SECOND);
+        let (baseline, claim) = (project.save(2000 * SECOND), project.0.path().join("claim"));
+        fs::hard_link(claim.join("same"), claim.join("second-name")).unwrap();
+        project.write("edited", "an output", 1000 * SECOND);
+        let (output, source, shift) = project.start("a", true, baseline);
+        assert!(shift.apply(2000 * SECOND) < output && output < source);
     }
 
     #[test]

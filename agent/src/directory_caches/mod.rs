@@ -12,6 +12,7 @@
 mod disk_space;
 mod entry;
 mod eviction;
+mod file_order;
 mod file_times;
 mod holders;
 mod job;

@@ -1,4 +1,4 @@
-//! Keeps Git's index valid when Tenon changes the modification times of files.
+//! Reads the modification times in Git's index, and keeps it valid when Tenon changes them.
 //!
 //! Commands such as `git diff-index` take a file for modified if the index has another time for it.
 
@@ -15,7 +15,7 @@ use tenon_confined::ConfinedDir;
 
 use crate::budget::Budget;
 use crate::directories::MAX_GIT_POINTER_BYTES;
-use crate::index::{METADATA_BYTES, parse_index};
+use crate::index::{Index, METADATA_BYTES, parse_index};
 
 const SECOND_NS: i64 = 1_000_000_000;
 /// The position of the modification time in an entry: four bytes each for seconds and nanoseconds.
@@ -26,6 +26,47 @@ const TIME_OFFSET: usize = 8;
 pub struct TimeChange {
     pub old_ns: i64,
     pub new_ns: i64,
+}
+
+/// Returns the modification times that Git has recorded for tracked files, in nanoseconds since the
+/// Unix epoch. The arguments are those of [`update_index_times`]. Unreadable indexes are left out.
+pub fn read_index_times<'a>(
+    root: &ConfinedDir,
+    git_paths: impl Iterator<Item = &'a Path>,
+) -> HashMap<PathBuf, i64> {
+    let (mut budget, mut times) = (Budget::default(), HashMap::new());
+    for git_path in git_paths {
+        let _ = read_index(root, git_path, &mut times, &mut budget);
+    }
+    times
+}
+
+fn read_index(
+    root: &ConfinedDir,
+    git_path: &Path,
+    times: &mut HashMap<PathBuf, i64>,
+    budget: &mut Budget,
+) -> io::Result<()> {
+    let file = root.open_file(find_git_directory(root, git_path)?.join("index"))?;
+    let mut bytes = vec![0; charge_length(file.metadata()?.len(), budget)?];
+    file.read_exact_at(&mut bytes, 0)?;
+    let (_, index) = parse_whole_index(&bytes, budget)?;
+    let number =
+        |at: usize| bytes[at..at + 4].iter().fold(0_i64, |sum, it| sum << 8 | i64::from(*it));
+    for (name, start) in index.paths.iter().zip(index.starts) {
+        charge_length(git_path.as_os_str().len() as u64, budget)?;
+        let time = number(start + TIME_OFFSET) * SECOND_NS + number(start + TIME_OFFSET + 4);
+        times.insert(git_path.with_file_name(OsStr::from_bytes(name)), time);
+    }
+    Ok(())
+}
+
+/// Parses an index that is not split, and returns it with the hash algorithm of its repository.
+fn parse_whole_index(bytes: &[u8], budget: &mut Budget) -> io::Result<(&'static Algorithm, Index)> {
+    let parse =
+        |hash: &'static Algorithm| Some((hash, parse_index(bytes, hash.output_len(), budget)?));
+    let parsed = [&SHA1_FOR_LEGACY_USE_ONLY, &SHA256].into_iter().find_map(parse);
+    Ok(parsed.filter(|(_, index)| index.shared_file.is_none()).ok_or(ErrorKind::InvalidData)?)
 }
 
 /// Enters the new times in the indexes of the repositories in `root`. `git_paths` are their entries
@@ -57,11 +98,7 @@ fn update_index(
     }
     let mut bytes = vec![0; charge_length(found.len(), budget)?];
     file.read_exact_at(&mut bytes, 0)?;
-    let parse =
-        |hash: &'static Algorithm| Some((hash, parse_index(&bytes, hash.output_len(), budget)?));
-    let parsed = [&SHA1_FOR_LEGACY_USE_ONLY, &SHA256].into_iter().find_map(parse);
-    let (hash, index) =
-        parsed.filter(|(_, index)| index.shared_file.is_none()).ok_or(ErrorKind::InvalidData)?;
+    let (hash, index) = parse_whole_index(&bytes, budget)?;
     let mut has_changed = false;
     for (name, start) in index.paths.iter().zip(index.starts) {
         let path = git_path.with_file_name(OsStr::from_bytes(name));

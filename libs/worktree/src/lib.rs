@@ -22,6 +22,6 @@ pub use config::GitConfig;
 pub use copier::{Copier, CopyLimits};
 pub use directories::{GitDirectories, Scope};
 pub use ignore::IgnoreRules;
-pub use index_times::{TimeChange, update_index_times};
+pub use index_times::{TimeChange, read_index_times, update_index_times};
 pub use objects::check_objects;
 pub use references::copy_references;
