@@ -13,7 +13,6 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{AtFlags, Mode, mkdirat, renameat, unlinkat};
 use rustix::io::Errno;
-use rustix::time::{ClockId, clock_gettime};
 
 use super::listing::{Change, Entry, Kind};
 use super::node::{Node, SET_ID_BITS, Sharing, Tree, at};
@@ -29,8 +28,6 @@ pub struct Applier<'a> {
     open: &'a mut dyn FnMut(&Entry) -> io::Result<File>,
     sharing: Sharing,
     temporary: String,
-    /// For cached changes: the time of the newest input, and the time that restored files get.
-    cached_times: Option<(i64, i64)>,
     /// The states that directories get at the end, because they must be writable until then.
     directories: BTreeMap<PathBuf, Entry>,
     /// The paths that somebody else has changed since the task started, and that were left alone.
@@ -38,23 +35,17 @@ pub struct Applier<'a> {
 }
 
 impl<'a> Applier<'a> {
-    /// `id` must be unique among the attempts that use the workspace. With `newest_input_ns`, all
-    /// files become newer than this modification time, instead of keeping their own.
+    /// `id` must be unique among the attempts that use the workspace.
     pub fn new(
         workspace: &'a Workspace,
         open: &'a mut dyn FnMut(&Entry) -> io::Result<File>,
         id: &str,
-        newest_input_ns: Option<i64>,
     ) -> Applier<'a> {
-        // Files get their times from a coarse clock. With the exact one, they would be in the future.
-        let now = clock_gettime(ClockId::RealtimeCoarse);
-        let now_ns = now.tv_sec.saturating_mul(1_000_000_000).saturating_add(now.tv_nsec);
         Applier {
             workspace,
             open,
             sharing: Sharing::IntendedOwner,
             temporary: format!("{TEMPORARY_PREFIX}{id}"),
-            cached_times: newest_input_ns.map(|it| (it, now_ns.max(it.saturating_add(1_000)))),
             directories: BTreeMap::new(),
             conflicts: Vec::new(),
         }
@@ -124,7 +115,6 @@ impl<'a> Applier<'a> {
             return Ok(());
         };
         let mut wanted = after.clone();
-        wanted.modified_ns = self.cached_times.map_or(after.modified_ns, |(_, restored)| restored);
         // A step could otherwise leave a program that gives its rights to all users of the machine.
         let forbidden =
             if self.workspace.has_user_data && after.is_file() { SET_ID_BITS } else { 0 };
@@ -183,11 +173,7 @@ impl<'a> Applier<'a> {
         current: &Entry,
         wanted: &Entry,
     ) -> io::Result<()> {
-        // A file that is up to date is not touched, because `--watch` could start another run.
-        let needs_time = match self.cached_times {
-            Some((newest_input_ns, _)) => current.modified_ns < newest_input_ns,
-            None => current.modified_ns != wanted.modified_ns,
-        };
+        let needs_time = current.modified_ns != wanted.modified_ns;
         let needs_access = current.mode != wanted.mode || current.owner() != wanted.owner();
         if !node.is_own() {
             if !needs_time && current.mode == wanted.mode {

@@ -27,6 +27,7 @@ use super::patterns::Selection;
 use super::result::{self, CachedResult, Changes, Effects, open_download};
 use super::reuse::{find_mismatches, rebase};
 use super::scan::{Scan, hash_files};
+use super::times::renew_times;
 use super::view::View;
 use super::workspace::Workspace;
 use crate::directories::make_dir;
@@ -339,10 +340,10 @@ impl InputFiles {
     /// Applies the changes of a result that [`InputFiles::download`] has fetched.
     pub fn apply_cached(&self, candidate: &CachedInputs, effects: &Effects) -> io::Result<()> {
         let _locks = self.lock_and_check(effects, false)?;
-        let files = self.state.inputs().filter(|entry| !entry.is_directory());
-        let newest_ns = files.map(|entry| entry.modified_ns).max().unwrap_or(0);
+        let mut results = effects.workspaces.clone();
+        renew_times(&self.state.workspaces, &mut results)?;
         let dir = self.downloads();
-        for (index, changes) in effects.workspaces.iter().enumerate() {
+        for (index, changes) in results.iter().enumerate() {
             let mut open = |file: &Entry| match open_download(&dir, file) {
                 // The workspace had this file during the download.
                 Err(error) if error.kind() == ErrorKind::NotFound => {
@@ -352,7 +353,7 @@ impl InputFiles {
                 }
                 opened => opened,
             };
-            self.apply(index, changes, &mut open, Some(newest_ns))?;
+            self.apply(index, changes, &mut open)?;
         }
         Ok(())
     }
@@ -364,7 +365,7 @@ impl InputFiles {
         dir.write(APPLYING_FILE, &[], 0o600)?;
         for (index, changes) in effects.workspaces.iter().enumerate() {
             let mut view = Tree::open(&self.view(index).files())?;
-            self.apply(index, changes, &mut |file: &Entry| view.read(file.path()), None)?;
+            self.apply(index, changes, &mut |file: &Entry| view.read(file.path()))?;
         }
         Ok(())
     }
@@ -409,11 +410,10 @@ impl InputFiles {
         index: usize,
         changes: &Changes,
         open: &mut dyn FnMut(&Entry) -> io::Result<File>,
-        newest_input_ns: Option<i64>,
     ) -> io::Result<()> {
         let workspace = &self.state.workspaces[index];
         let id = ChunkId::of(format!("{}-{index}", self.key).as_bytes()).to_string();
-        let applier = Applier::new(workspace, open, &id[..16], newest_input_ns);
+        let applier = Applier::new(workspace, open, &id[..16]);
         // Users and tasks without declared inputs do not take the lock.
         let (skipped, root) = (applier.apply(&changes.changes)?, self.displayed_root(workspace));
         refuse_conflicts(&Vec::from_iter(skipped.iter().map(|path| root.join(path))))

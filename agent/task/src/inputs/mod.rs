@@ -14,6 +14,7 @@ mod access;
 mod apply;
 mod conflicts;
 mod files;
+mod full_run;
 mod links;
 mod listing;
 mod messages;
@@ -27,6 +28,7 @@ mod reuse;
 mod scan;
 #[cfg(test)]
 mod tests;
+mod times;
 mod view;
 mod workspace;
 mod write_back;
@@ -127,19 +129,20 @@ pub async fn before_steps<C: Containers>(
     let (attempt, Some(request)) = (containers.attempt(), &task.inputs) else { return Ok(()) };
     // The backend must not skip the task by itself.
     plan.remembering = None;
+    let mut workspaces = Vec::new();
     let prepared = if !containers.has_images() {
         Err(io::Error::other("the host backend does not support it").into())
     } else if containers.visible_files() == VisibleFiles::Copies {
         Err(io::Error::other("the Docker daemon cannot access the files of the agent").into())
     } else {
-        let mut workspaces = workspace::find_workspaces(request, task, pod, plan);
+        workspaces = workspace::find_workspaces(request, task, pod, plan);
         for workspace in &mut workspaces {
             workspace.is_discarded = workspace.directory().starts_with(attempt.dir.root());
             workspace.has_user_data &= !workspace.is_discarded;
             workspace.outlives_runs &= !workspace.is_discarded;
         }
         let state = State {
-            workspaces,
+            workspaces: workspaces.clone(),
             miss: String::new(),
             save: request.save,
             local_directory: request.local_directory.clone(),
@@ -161,7 +164,8 @@ pub async fn before_steps<C: Containers>(
             attempt.sink.set_inputs_use(InputsUse { problem, ..InputsUse::default() });
             // Incomplete views could fill the disk that the steps need.
             let dir = inputs_dir(&attempt.dir);
-            Ok(remove_tree_async(&dir).await?)
+            remove_tree_async(&dir).await?;
+            Ok(full_run::begin(&dir, &request.task, &workspaces)?)
         }
         prepared => prepared,
     }
@@ -346,6 +350,7 @@ pub async fn after_steps<C: Containers>(
     has_run: bool,
     reports: Reports,
 ) -> Result<(), Failure> {
+    record_outputs_of_full_run(containers.attempt(), plan).await;
     let result = apply_and_save(containers, plan, has_run, reports).await;
     // The outcome of the attempt only contains its first failure.
     if let Err(Failure::Refused { message, .. } | Failure::Infra { message, .. }) = &result
@@ -354,6 +359,19 @@ pub async fn after_steps<C: Containers>(
         containers.attempt().sink.note(&format!("warning: {message}")).await;
     }
     result
+}
+
+async fn record_outputs_of_full_run(attempt: &Attempt<'_>, plan: &PodPlan) {
+    let (dir, data_dir) = (inputs_dir(&attempt.dir), attempt.options.data_dir.clone());
+    if ConfinedDir::open(&dir).is_err() {
+        return;
+    }
+    let cancel = attempt.cancel.unwanted.clone();
+    let record = move || full_run::record_outputs(&dir, &data_dir, &cancel);
+    if let Ok(Err(error)) = tokio::task::spawn_blocking(record).await {
+        let problem = sanitize(plan, &format!("the task's outputs were not recorded: {error}"));
+        attempt.sink.note(&format!("warning: {problem}; its next run may not see them")).await;
+    }
 }
 
 async fn apply_and_save<C: Containers>(

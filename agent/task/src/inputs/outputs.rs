@@ -27,7 +27,7 @@ const LISTS_DIR: &str = "task-outputs";
 /// The first input of the hash in the name of a list. It must change with the format.
 const LIST_VERSION: &[u8] = b"paths";
 /// The maximum size of one list in bytes. The oldest paths are removed first.
-const MAX_LIST_BYTES: usize = 32 << 20;
+pub const MAX_LIST_BYTES: usize = 32 << 20;
 /// The maximum number of lists. The least recently used ones are removed first.
 const MAX_LISTS: usize = 2_000;
 /// The maximum total size of the lists in bytes.

@@ -14,7 +14,7 @@ use super::node::{Node, Tree, at};
 use super::patterns::{Decision, Selection};
 
 /// The entries include those that are not inputs, because a search must list them.
-const WALK_LIMITS: WalkLimits = WalkLimits { depth: 128, entries: 5_000_000 };
+pub const WALK_LIMITS: WalkLimits = WalkLimits { depth: 128, entries: 5_000_000 };
 /// The maximum total length of the paths and link targets in one scan, in bytes.
 const MAX_PATH_BYTES: usize = 64 << 20;
 /// The permissions of the directories that the agent creates to mount cached directories. Whether

@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::conflicts::Conflict;
 use super::files::{Download, InputFiles, State};
+use super::full_run;
 use super::owners::Owners;
 use super::result::{Changes, Effects};
 use super::workspace::{Mount, Workspace};
@@ -613,6 +614,53 @@ fn restored_files_are_newer_than_the_inputs_and_are_then_left_alone() {
     let before = identity();
     assert!(project.use_result(&result).unwrap());
     assert_eq!(identity(), before);
+}
+
+#[test]
+fn restored_files_keep_their_order_even_if_some_are_already_there() {
+    let project = Project::new("src", &["src/a"]);
+    let names = ["c", "a", "b"];
+    let result = project.run(|view| {
+        for (seconds, name) in (1..).zip(names) {
+            write(&view.join(name), name);
+            let time = SystemTime::now() + Duration::from_secs(seconds);
+            File::open(view.join(name)).unwrap().set_modified(time).unwrap();
+        }
+    });
+    for missing in [&names[..], &["c"], &["a"]] {
+        missing.iter().for_each(|name| fs::remove_file(project.real().join(name)).unwrap());
+        assert!(project.use_result(&result).unwrap());
+        let [c, a, b] = names.map(|name| modified(&project.real().join(name)));
+        assert!(c < a && a < b, "without {missing:?}");
+    }
+}
+
+#[test]
+fn a_restored_mode_does_not_make_an_input_newer() {
+    let project = Project::new("app, src", &["app", "src"]);
+    let app = project.real().join("app");
+    File::open(&app).unwrap().set_modified(SystemTime::UNIX_EPOCH).unwrap();
+    set_mode(&app, 0o644);
+    let result = project.run(|view| set_mode(&view.join("app"), 0o755));
+    set_mode(&app, 0o644);
+    assert!(project.use_result(&result).unwrap());
+    assert_eq!(modified(&app), SystemTime::UNIX_EPOCH);
+}
+
+#[test]
+fn a_task_sees_the_outputs_that_it_has_written_in_a_run_with_all_files() {
+    let project = Project::new("src", &["src/a"]);
+    let files = project.begin();
+    full_run::begin(&files.dir, project.task, &files.state.workspaces).unwrap();
+    write(&project.real().join("out/log"), "first");
+    write(&project.real().join(".git/index"), "refreshed");
+    full_run::record_outputs(&files.dir, &files.data_dir, &files.cancel).unwrap();
+
+    project.run(|view| {
+        assert!(!view.join(".git").exists());
+        append(&view.join("out/log"), " second");
+    });
+    assert_eq!(project.read("out/log"), "first second");
 }
 
 #[test]
