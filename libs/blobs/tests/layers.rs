@@ -295,7 +295,8 @@ fn a_discarded_cache_does_not_return_after_a_later_task_has_created_it_again() {
 #[test]
 fn the_programs_of_cargo_stay_unless_they_conflict() {
     let mut project = Project::new(&write_all("0", "target/CACHEDIR.TAG target/debug/stale"));
-    let shared = "target/.rustc_info.json target/debug/both target/debug/build/sys-1/out/gen.rs";
+    let shared = "target/.rustc_info.json target/debug/both target/debug/build/sys-1/out/gen.rs \
+                  target/release/app.d target/release/deps/app-1";
     let first =
         format!("{shared} target/debug/app target/debug/build/sys-1/output target/debug/stale");
     project.task(&[], &write_all("a", &first));
@@ -310,6 +311,8 @@ fn reports_programs_and_environments_in_caches_are_not_discarded() {
     for (first, second, path) in [
         differ("target/nextest/ci/junit.xml"),
         differ("target/doc/index.html"),
+        differ("target/release/app"),
+        differ("target/wasm32-wasip2/release/app.wasm"),
         differ(".cache/test-results.xml"),
         differ(".venv/demo/version"),
         (clean, write_all("b", "target/debug/app"), "target/debug/app".to_owned()),

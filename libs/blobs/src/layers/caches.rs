@@ -149,7 +149,7 @@ fn is_independent_file(path: &TreePath) -> bool {
 fn part_of_cargo(target: &TreePath, path: &TreePath) -> Option<CachePart> {
     let names: Vec<&[u8]> = path.names().skip(target.names().count()).collect();
     // The first name can be that of a platform.
-    if names.iter().take(2).any(|name| CARGO_RESULTS.contains(name)) {
+    if names.iter().take(2).any(|name| CARGO_RESULTS.contains(name)) || is_release(&names) {
         return None;
     }
     let is_hash = |name: &[u8]| name.len() == 16 && name.iter().all(u8::is_ascii_hexdigit);
@@ -161,4 +161,17 @@ fn part_of_cargo(target: &TreePath, path: &TreePath) -> Option<CachePart> {
     let names = names.iter().take(unit_length.unwrap_or(names.len()));
     let path = names.fold(target.clone(), |path, name| path.join(name));
     Some(CachePart { path, may_have_programs: unit_length.is_none() })
+}
+
+/// Returns whether a path in Cargo's target directory is a program or library of a release. A later
+/// task that packs their directory would not notice that one is missing.
+fn is_release(names: &[&[u8]]) -> bool {
+    match *names {
+        [b"release", name] | [_, b"release", name] => {
+            !name.starts_with(b".")
+                && !name.ends_with(b".d")
+                && !matches!(name, b"build" | b"deps" | b"examples" | b"incremental")
+        }
+        _ => false,
+    }
 }
