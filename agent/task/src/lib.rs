@@ -6,8 +6,8 @@
 
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests control their own files"))]
 
-mod artifacts;
 pub mod access_grants;
+mod artifacts;
 pub mod backend;
 mod backend_options;
 pub mod cache_mounts;
