@@ -488,9 +488,9 @@ fn the_length_of_a_matrix_is_known_before_and_while_its_task_runs() {
 }
 
 #[test]
-fn a_finally_script_gets_statuses_retries_and_the_lengths_of_a_skipped_matrix() {
-    let script = "$(tasks.status) $(tasks.a.status) $(context.pipelineTask.retries) \
-                  $(tasks.m.matrix.length) $(tasks.m.matrix.r.length)";
+fn a_finally_script_gets_its_retries_and_the_lengths_of_a_skipped_matrix() {
+    let script =
+        "$(context.pipelineTask.retries) $(tasks.m.matrix.length) $(tasks.m.matrix.r.length)";
     let mut sim = Sim::new(pipeline(json!({
         "tasks": [
             task("a", &[], json!({})),
@@ -508,5 +508,5 @@ fn a_finally_script_gets_statuses_retries_and_the_lengths_of_a_skipped_matrix() 
     sim.finish();
     let runs = sim.task_runs();
     let spec = runs["pr-report"].spec.task_spec.as_ref().expect("an embedded spec");
-    assert_eq!(spec.steps[0].script, "Completed Succeeded 1 2 0");
+    assert_eq!(spec.steps[0].script, "1 2 0");
 }

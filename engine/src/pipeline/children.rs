@@ -37,8 +37,8 @@ pub(super) struct ChildTemplate {
 }
 
 impl ChildTemplate {
-    /// Replaces the sizes of matrices, the statuses of tasks and the number of retries in a Task
-    /// that is embedded in the Pipeline.
+    /// Replaces the sizes of matrices and the number of retries in a Task that is embedded in the
+    /// Pipeline. As in Tekton, the statuses of tasks only reach its steps through params.
     fn apply_variables(
         &mut self,
         pipeline: &PipelineState,

@@ -38,12 +38,29 @@ pub(super) fn apply_to_task(
         &task.display_name,
         &task.workspaces,
     );
-    let with = find_values(pipeline, index, &fields, budget);
+    let mut with = find_values(pipeline, index, &fields, budget);
+    if index >= pipeline.dag_len && mentions_status(&fields) {
+        let (statuses, aggregate) = pipeline.execution_status();
+        for (name, status, reason) in statuses {
+            with.set(format!("tasks.{name}.status"), status);
+            with.set(format!("tasks.{name}.reason"), reason);
+        }
+        with.set("tasks.status", aggregate);
+    }
     apply_results(&mut pipeline.tasks[index].task, &with);
     Ok(budget.check()?)
 }
 
-/// Returns the values of the variables in `fields`, which belong to the task with this index.
+/// Returns whether `fields` refer to the status of a task.
+fn mentions_status(fields: &impl serde::Serialize) -> bool {
+    let text = serde_json::to_string(fields).unwrap_or_default();
+    resultref::expressions(&text).filter_map(TaskVariable::parse).any(|variable| {
+        matches!(variable, TaskVariable::AggregateStatus | TaskVariable::Outcome { .. })
+    })
+}
+
+/// Returns the sizes and the number of retries that `fields` refer to. They belong to the task with
+/// this index.
 pub(super) fn find_values<'b>(
     pipeline: &PipelineState,
     index: usize,
@@ -54,7 +71,6 @@ pub(super) fn find_values<'b>(
     // Variables contain no characters that JSON escapes.
     let Ok(text) = serde_json::to_string(fields) else { return with };
     let find = |name: &str| pipeline.index.get(name).map(|other| &pipeline.tasks[*other]);
-    let mut needs_statuses = false;
     for expression in resultref::expressions(&text).collect::<BTreeSet<_>>() {
         let number = match TaskVariable::parse(expression) {
             Some(TaskVariable::Retries) => {
@@ -65,23 +81,16 @@ pub(super) fn find_values<'b>(
             Some(TaskVariable::ResultLength { task, result }) => {
                 find(task).and_then(|state| count_results(state, result))
             }
-            Some(TaskVariable::AggregateStatus | TaskVariable::Outcome { .. }) => {
-                needs_statuses = true;
-                None
-            }
-            Some(TaskVariable::Artifact { .. }) | None => None,
+            Some(
+                TaskVariable::AggregateStatus
+                | TaskVariable::Outcome { .. }
+                | TaskVariable::Artifact { .. },
+            )
+            | None => None,
         };
         if let Some(number) = number {
             with.set(expression, number.to_string());
         }
-    }
-    if needs_statuses && index >= pipeline.dag_len {
-        let (statuses, aggregate) = pipeline.execution_status();
-        for (name, status, reason) in statuses {
-            with.set(format!("tasks.{name}.status"), status);
-            with.set(format!("tasks.{name}.reason"), reason);
-        }
-        with.set("tasks.status", aggregate);
     }
     with
 }
