@@ -250,7 +250,7 @@ fn a_wrong_url_or_token_adds_nothing(company: &Company) {
 fn one_command_makes_the_main_branch_green(company: &Company) {
     let docs = "@on-event: pull_request, @on-target-branch: main, @on-path-change: 'docs/**'";
     company.write(".tekton/docs.yaml", &empty_run("docs", docs));
-    company.write("docs/index.md", "text");
+    company.write("docs/i.md", "text");
     let release = "@on-event: push, @on-target-branch: 'refs/tags/*'";
     company.write(".tekton/release.yaml", &empty_run("release", release));
     let commit = company.push("ann", "acme/app", "main");

@@ -183,7 +183,7 @@ fn changed_files(world: &World) {
         (".tekton/api.yaml", &*api),
         (".tekton/docs.yaml", &*file("name: docs", docs, "SMALL")),
         ("api/main.go", "x"),
-        ("docs/index.md", "x"),
+        ("docs/i.md", "x"),
     ];
     let it = world.repository("paths", &[], &files);
     let more = format!("{api}# again\n");

@@ -76,7 +76,7 @@ spec:
 fn repository(tenon: &Tenon) -> (PathBuf, Server) {
     tenon.file("work/greeting", "hello\n");
     tenon.file("work/ci/clone.yaml", CLONE);
-    tenon.file("work/docs/index.md", "text\n");
+    tenon.file("work/docs/i.md", "text\n");
     tenon.file("work/.tekton/push.yaml", PUSH);
     tenon.file("work/.tekton/request.yaml", REQUEST);
     let work = tenon.dir().join("work");
