@@ -217,7 +217,8 @@ def use_results(api: CheckedClient, run: str) -> None:
     api("listRecords", "-", "-")
     api("summariseRecords", "-", "-", summary="total,avg_duration", group_by="namespace")
     name = api("getRun", run)["name"]
-    [log] = api("listLogs", "-", "-", filter_=f"data.spec.resource.name == '{name}'")["records"]
+    # The run and its rerun have the same name.
+    [log, _] = api("listLogs", "-", "-", filter_=f"data.spec.resource.name == '{name}'")["records"]
     namespace, _, result, _, record = log["name"].split("/")
     assert any(one["uid"] == result for one in results)
     api("getResult", namespace, result)
