@@ -35,7 +35,7 @@ const PIPELINE_TASK: &str = "tekton.dev/pipelineTask";
 
 /// The text before the run ID in the message of a kept task's event.
 pub(crate) const KEPT_MESSAGE_PREFIX: &str = "succeeded in run ";
-/// The same for a task with an ignored failure.
+/// The text before the run ID in the message of a kept task with an ignored failure.
 const KEPT_FAILURE_PREFIX: &str = "had an ignored failure in run ";
 
 impl Event {

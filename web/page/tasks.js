@@ -17,7 +17,7 @@ export const EVENT_KINDS = [
 
 /** The reason why a rerun skips a task that succeeded earlier. The event's message ends with the ID of that run. */
 const REUSED_REASON = 'rerun/kept';
-/** The same for a task with an ignored failure. */
+/** The reason why a rerun skips a task whose ignored failure it keeps. */
 const KEPT_FAILURE_REASON = 'rerun/kept-failure';
 
 /** @param {Task} task */

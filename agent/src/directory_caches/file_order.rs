@@ -1,7 +1,7 @@
 //! Keeps the order of the modification times in a workspace. This module does no I/O.
 //!
-//! Any file can be an outdated output of a newer one, so it must stay older. Only the order in which
-//! Git has checked out two files has no meaning.
+//! Tools such as make rebuild an output only if it is older than its source, so an older file must
+//! stay older. Two files that Git has checked out may change places, because their order is arbitrary.
 
 /// A file with its present and its planned modification time.
 pub struct PlannedTime {

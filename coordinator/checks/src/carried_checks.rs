@@ -74,8 +74,8 @@ pub(crate) async fn find_unpassed_checks<S: Store>(
 }
 
 impl Selection {
-    /// Returns the commit with which the files of a push must have been compared, if
-    /// [`Selection::carry_checks`] can carry any of its checks.
+    /// Returns the earlier commit whose unpassed checks this push can take over, if there is one.
+    /// They only apply if the changed files of the push were determined against that commit.
     pub fn find_carried_base(&self) -> Option<&str> {
         self.unpassed.checks.values().any(Option::is_some).then_some(self.unpassed.base.as_str())
     }

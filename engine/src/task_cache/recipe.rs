@@ -238,7 +238,7 @@ impl Run {
         Ok(fingerprint)
     }
 
-    /// Returns the declarations of the artifacts and test reports that a hit must restore.
+    /// Returns the artifacts and test reports that the task declares. A cached result must have them.
     fn restored_outputs(
         &self,
         task_run: &TaskRunState,

@@ -11,13 +11,13 @@ use crate::v1::{Matrix, ParamValue};
 /// A variable about a task of the Pipeline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TaskVariable<'a> {
-    /// `context.pipelineTask.retries`
+    /// How often the current task may be retried: `context.pipelineTask.retries`.
     Retries,
-    /// `tasks.status`
+    /// The combined status of all tasks except the `finally` tasks: `tasks.status`.
     AggregateStatus,
-    /// `tasks.TASK.status` or `tasks.TASK.reason`
+    /// How one task has ended: `tasks.TASK.status` or `tasks.TASK.reason`.
     Outcome { task: &'a str },
-    /// `tasks.TASK.matrix.length`
+    /// The number of rows of a task's matrix: `tasks.TASK.matrix.length`.
     MatrixLength { task: &'a str },
     /// `tasks.TASK.matrix.RESULT.length`
     ResultLength { task: &'a str, result: &'a str },

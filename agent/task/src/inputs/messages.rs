@@ -60,8 +60,8 @@ pub fn describe_conflict(paths: &[PathBuf]) -> Option<String> {
     ))
 }
 
-/// Returns the error message for files that a task would replace or remove without having seen
-/// them, or `None` if there are none.
+/// Returns the error message for a task that would replace or remove files outside of its inputs.
+/// Returns `None` if `paths` is empty.
 pub fn describe_unseen(paths: &[PathBuf]) -> Option<String> {
     Some(format!(
         "it would replace {}, which it could not see; add such files to tenon.dev/inputs, or delete \

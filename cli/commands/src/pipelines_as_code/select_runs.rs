@@ -231,7 +231,8 @@ fn find_by_event<'d>(
     Ok(meant)
 }
 
-/// Returns the waiting runs that start because their path filters do not fit the repository's files.
+/// Returns the runs among `waiting` that must start although their path filters reject the event,
+/// because a pattern of these filters matches no file of the repository.
 fn find_unfiltered_runs<'d>(
     waiting: &[(&'d Document, String)],
     event: &TriggerEvent,

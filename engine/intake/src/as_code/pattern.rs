@@ -168,7 +168,7 @@ impl AnnotationPattern {
         Ok(false)
     }
 
-    /// Returns the text with which each match begins.
+    /// Returns the literal start of the pattern. Every matching path begins with it.
     pub(super) fn prefix(&self) -> &str {
         &self.prefix
     }

@@ -132,7 +132,7 @@ fn is_report(name: &[u8]) -> bool {
         || (name.ends_with(".xml") && REPORT_WORDS.iter().any(|word| name.contains(word)))
 }
 
-/// Returns whether a file is a cache that no other file depends on.
+/// Returns whether a file is a cache of its own, which a merge can discard without other files.
 fn is_independent_file(path: &TreePath) -> bool {
     match (path.names().nth_back(1).unwrap_or_default(), path.name()) {
         (b"__pycache__", _)

@@ -176,7 +176,7 @@ fn marks_with_link(entry: &Entry) -> Marks {
     marks
 }
 
-/// Compares the entries of a directory with those of the snapshot from which it was restored.
+/// Finds a task's changes, by comparing its directory with the snapshot with which it started.
 struct Comparison<'a> {
     directory: &'a ConfinedDir,
     start: SnapshotId,

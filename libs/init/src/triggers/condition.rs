@@ -2,7 +2,8 @@
 
 use std::fmt;
 
-/// The length in bytes at which a condition stops growing. It is then too long to be used.
+/// The length in bytes above which nothing more is added to a condition. This bounds the memory for
+/// conditions that are rejected later, because they exceed `MAX_CONDITION_BYTES`.
 const MAX_BYTES: usize = 2 * super::MAX_CONDITION_BYTES;
 
 #[derive(Clone, Debug, PartialEq)]

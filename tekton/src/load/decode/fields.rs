@@ -12,8 +12,7 @@ use crate::load::node::Entry;
 use crate::load::v1beta1::{self, FieldConversion};
 use crate::load::{field_hints, go, suggest};
 
-/// Maximum number of unknown fields of a document that are examined in the lenient mode. Further
-/// ones are errors.
+/// The maximum number of unknown fields in a document for Pipelines-as-Code. Further ones are errors.
 const MAX_IGNORED_FIELDS: usize = 500;
 
 /// Provides the entries of a YAML mapping to serde as the fields of a struct. They are sorted by

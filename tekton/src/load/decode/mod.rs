@@ -121,7 +121,7 @@ struct Context<'c> {
     found: RefCell<Vec<Finding>>,
     /// Returns the structs that the document can contain.
     tree: fn() -> Arc<StructTree>,
-    /// The number of unknown fields that were examined in the lenient mode.
+    /// The number of unknown fields found so far. Only counted in files for Pipelines-as-Code.
     unknown_fields: Cell<usize>,
     v1beta1_fields: RefCell<Vec<String>>,
     /// See [`DecodeResult::size`].
