@@ -7,6 +7,7 @@
 #![forbid(unsafe_code)]
 
 mod resolve;
+mod selection;
 #[cfg(test)]
 mod tests;
 mod tree;
@@ -23,6 +24,7 @@ use rustix::fs::{AtFlags, Mode, OFlags};
 use rustix::io::Errno;
 
 use resolve::Missing;
+pub use selection::{SelectedContent, SelectedEntry, SelectedFile, Selection, SelectionReader};
 pub use tree::MAX_MEASURED_LEVELS;
 pub use walk::{Visit, Visitor, WalkEntry, WalkLimits};
 
