@@ -7,14 +7,13 @@ use serde_json::Value;
 use tenon_executor::{Answer, Ended, Executor, Outcome, Task, Trouble};
 use tenon_tekton::budget::LIMIT_EXCEEDED;
 
-use super::{now, still_waiting};
+use super::still_waiting;
 use crate::run::pipeline_run;
 use crate::run_tree::{RunTrees, child_depth};
 
-/// The lower and upper bounds of the polling interval for a child run. Within these bounds, the
-/// interval is a tenth of the run's age.
-const MIN_CHECK_INTERVAL: Duration = Duration::from_millis(250);
-const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// The interval between two checks of a child run. It is long, because the end of the run triggers a
+/// check immediately.
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A run that was started by a `Run` task.
 #[derive(Clone, Debug, PartialEq)]
@@ -101,10 +100,8 @@ impl<R: ChildRunControl> Executor for RunExecutor<R> {
         };
         let id = &child.id;
         let Some(end) = child.end else {
-            let age = u64::try_from(now().0 - task.started_ms).unwrap_or_default();
-            let next =
-                Duration::from_millis(age / 10).clamp(MIN_CHECK_INTERVAL, MAX_CHECK_INTERVAL);
-            return still_waiting(format!("run {id} continues: tenon logs {id} --follow"), next);
+            let message = format!("run {id} continues: tenon logs {id} --follow");
+            return still_waiting(message, CHECK_INTERVAL);
         };
         if !end.has_succeeded {
             let message = format!("run {id}: {}", end.message);
@@ -124,6 +121,6 @@ impl<R: ChildRunControl> Executor for RunExecutor<R> {
         let message = format!("cancelled together with run {}: {reason}", task.run_id);
         self.runs.cancel(&child.id, &message).await?;
         let message = format!("run {} is being cancelled", child.id);
-        Ok(Ended::NotYet { message, check_after: MIN_CHECK_INTERVAL })
+        Ok(Ended::NotYet { message, check_after: CHECK_INTERVAL })
     }
 }

@@ -413,6 +413,9 @@ impl Coordinator {
             let mut messages = Vec::new();
             let keep = retired.keep_claims && !self.options.any_agent;
             self.duties.remove_run(retired.run, &retired.agents, keep, &mut messages);
+            if let Some((parent, custom_run)) = &retired.starter {
+                self.duties.executors.wake(*parent, custom_run, self.steady);
+            }
             if self.leading.is_some() {
                 self.send_to_agents(messages);
             }

@@ -101,7 +101,8 @@ struct CustomTask {
     since: u64,
     is_reported: bool,
     decisions: usize,
-    sent_decisions: usize,
+    /// Whether something has happened since the last call that can change its answer.
+    has_news: bool,
 }
 
 struct PendingCall {
@@ -236,17 +237,29 @@ impl Executors {
                 since: now,
                 is_reported: false,
                 decisions,
-                sent_decisions: decisions,
+                has_news: false,
             });
             let is_new = task.scheduled_at.is_none()
                 && task.queue_position.is_none()
                 && task.call.is_none()
                 && task.proposed.is_none();
             let has_changed = task.next != next || task.decisions != decisions;
+            task.has_news |= task.decisions != decisions;
             (task.next, task.decisions) = (next, decisions);
             if has_changed || is_new && !self.without_executor.contains(&attempt) {
                 self.schedule(&attempt, now);
             }
+        }
+    }
+
+    /// Asks the executor about a custom task as soon as possible, instead of at its next poll.
+    pub(crate) fn wake(&mut self, run: RunId, task_run: &str, now: u64) {
+        let first = AttemptId { task_run: task_run.to_owned(), ..lowest_attempt_of(run) };
+        let Some((attempt, task)) = self.tasks.range_mut(first..).next() else { return };
+        if attempt.run == run && attempt.task_run == task_run {
+            task.has_news = true;
+            let attempt = attempt.clone();
+            self.schedule(&attempt, now);
         }
     }
 
@@ -406,7 +419,7 @@ impl Executors {
         let (id, until) = (self.last_call, now + CALL_EXPIRY_MS);
         let task = self.tasks.get_mut(attempt)?;
         task.call = Some(PendingCall { id, session, verb, until });
-        task.sent_decisions = task.decisions;
+        task.has_news = false;
         let executor = self.sessions.get_mut(session)?;
         executor.calls.insert(id, attempt.clone());
         executor.occupy_place(&task.group.pool);
@@ -448,7 +461,7 @@ impl Executors {
         now: u64,
     ) {
         let Some(task) = self.tasks.get_mut(attempt) else { return };
-        if task.next != ExecutorStep::Ask(asked) || task.decisions != task.sent_decisions {
+        if task.next != ExecutorStep::Ask(asked) || task.has_news {
             self.schedule(attempt, now);
             return;
         }
@@ -478,7 +491,7 @@ impl Executors {
         let Some(task) = self.tasks.get_mut(attempt) else { return };
         let Some(proposed) = task.proposed.take() else { return };
         let is_asked = proposed.asked.is_none_or(|asked| task.next == ExecutorStep::Ask(asked));
-        let may_rest = is_taken && is_asked && task.decisions == task.sent_decisions;
+        let may_rest = is_taken && is_asked && !task.has_news;
         if !is_taken {
             self.take_assignment(attempt);
         }

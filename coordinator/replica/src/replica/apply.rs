@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use tenon_engine::claims::PARENT_CUSTOM_RUN;
 use tenon_engine::event::Status;
+use tenon_engine::origin::PARENT_RUN_LABEL;
 use tenon_engine::work::Work;
 use tenon_engine::{Claim, Event, Kind, Report, RunId, RunOutcome};
 use tenon_journal::bugs;
@@ -300,6 +302,7 @@ impl Replica {
             recent.over = true;
         }
         self.update_labels(run)?;
+        let starter = objects.first().and_then(find_starter);
         let unwanted = self.index.get(run)?.filter(|record| record.unwanted.is_some());
         // A run that is pinned or whose files another run uses is kept. The leader removes it
         // later.
@@ -314,9 +317,16 @@ impl Replica {
         // Many large runs can end in one batch, and only `tenon run` uses their objects.
         let is_local = matches!(self.recorder, crate::recorder::Recorder::Directories(_));
         let objects = if is_local { objects } else { Vec::new() };
-        effects.retired.push(RetiredRun { run, outcome, objects, agents, keep_claims });
+        effects.retired.push(RetiredRun { run, outcome, objects, starter, agents, keep_claims });
         Ok(())
     }
+}
+
+/// Returns the value of [`RetiredRun::starter`] for the object of a run.
+fn find_starter(run: &Object) -> Option<(RunId, String)> {
+    let metadata = run.metadata()?;
+    let parent = metadata.labels.get(PARENT_RUN_LABEL)?.parse().ok()?;
+    Some((parent, metadata.annotations.get(PARENT_CUSTOM_RUN)?.clone()))
 }
 
 /// Writes an event about the cluster to the log of this process.

@@ -99,6 +99,8 @@ pub struct RetiredRun {
     /// Secret values appear as placeholders. Replace these with `***` before showing the objects to
     /// users (see [`crate::history`]).
     pub objects: Vec<Object>,
+    /// The run and the name of the CustomRun that wait for a nested run. They are not verified.
+    pub starter: Option<(RunId, String)>,
     /// The agents that still have files or containers of the run.
     pub agents: BTreeSet<String>,
     /// True if the agents should keep the run's workspace volumes (claims) for reuse by another

@@ -67,6 +67,28 @@ fn each_attempt_has_one_call_at_a_time() {
 }
 
 #[test]
+fn a_woken_task_does_not_wait_for_its_next_poll() {
+    let mut executors = started_executors();
+    assert!(executors.finish_call(1, 1).is_some());
+    set_next(&mut executors, ExecutorStep::Ask(ExecutorCall::Check), 100);
+    assert_eq!(take_due(&mut executors, 100), ["Check 1 2"]);
+    let answer = |executors: &mut Executors, call: u64, now: u64| {
+        assert!(executors.finish_call(1, call).is_some());
+        executors.schedule_next_call(&attempt(1), ExecutorCall::Check, Some(60_000), now);
+    };
+    answer(&mut executors, 2, 100);
+    executors.wake(RUN, "other", 200);
+    assert!(take_due(&mut executors, 200).is_empty());
+    executors.wake(RUN, "t", 200);
+    assert_eq!(take_due(&mut executors, 200), ["Check 1 3"]);
+
+    executors.wake(RUN, "t", 300);
+    assert!(take_due(&mut executors, 300).is_empty(), "only one call at a time");
+    answer(&mut executors, 3, 400);
+    assert_eq!(take_due(&mut executors, 400), ["Check 1 4"], "that answer can be outdated");
+}
+
+#[test]
 fn a_namespace_with_many_tasks_does_not_keep_others_from_an_executor() {
     let mut executors = Executors::default();
     executors.start(0, true);
