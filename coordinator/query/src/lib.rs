@@ -34,7 +34,7 @@ pub mod usage;
 
 pub use filter::{Filter, FilterError, FilterResult, FilteredRecord};
 pub use index::{
-    CandidateRun, Index, ListPosition, SearchScope, SearchTimeout, SortField, SortOrder,
+    CandidateRun, Index, IndexedRun, ListPosition, SearchScope, SearchTimeout, SortField, SortOrder,
 };
 pub use run_documents::{ResultsRecord, RunDocuments};
 pub use run_facts::{LOG_TYPE, RecordRole, RunFacts, created, is_name, type_of};

@@ -1,5 +1,7 @@
 //! Lists of runs: filters, pages and page tokens.
 
+use std::ops::RangeInclusive;
+
 use prost::Message;
 use tenon_engine::{RunId, Time};
 use tenon_fault::{Fault, Result, codes};
@@ -7,8 +9,9 @@ use tenon_labels::LabelSelector;
 use tenon_proto::control::v1::{ListRunsRequest, Run};
 
 use crate::page_token::PageToken;
+use crate::run_facts::status_number;
 use crate::run_search::RunSearch;
-use crate::{Filter, fields};
+use crate::{Filter, IndexedRun, fields};
 
 /// Default number of runs on a page.
 const DEFAULT_PAGE_SIZE: u32 = 100;
@@ -27,6 +30,8 @@ pub struct RunQuery {
     filter: Filter,
     labels: LabelSelector,
     search: RunSearch,
+    /// The IDs that have the requested beginning, or `None` if there are none.
+    ids: Option<RangeInclusive<RunId>>,
     since: Option<Time>,
     until: Option<Time>,
     /// Only runs that were accepted before this run are returned.
@@ -74,7 +79,9 @@ impl RunQuery {
         } as usize;
         // Starting at the end of the time range avoids reading all newer runs.
         let before = until.and_then(first_id_at);
-        let mut query = RunQuery { request, filter, labels, search, since, until, before, page };
+        let ids = find_ids(&request.id_prefix);
+        let mut query =
+            RunQuery { request, filter, labels, search, ids, since, until, before, page };
         if !query.request.page_token.is_empty() {
             query.before = Some(query.parse_token()?);
         }
@@ -94,6 +101,23 @@ impl RunQuery {
     /// The repository of the requested runs, or `None` for all runs.
     pub fn repository(&self) -> Option<&str> {
         Some(self.request.repository.as_str()).filter(|name| !name.is_empty())
+    }
+
+    /// Whether the request has a condition that [`RunQuery::may_admit`] checks, besides the namespace.
+    pub fn has_indexed_condition(&self) -> bool {
+        let ListRunsRequest { kind, status, name, id_prefix, labels, .. } = &self.request;
+        !status.is_empty() || [kind, name, id_prefix, labels].iter().any(|it| !it.is_empty())
+    }
+
+    /// Returns false if the index shows that [`RunQuery::admits`] rejects a run.
+    pub fn may_admit(&self, run: IndexedRun<'_>) -> bool {
+        let ListRunsRequest { kind, status, name, .. } = &self.request;
+        self.ids.as_ref().is_some_and(|ids| ids.contains(&run.id()))
+            && (status.is_empty() || status.iter().any(|it| status_number(it) == run.status()))
+            && run.may_have_labels(&self.labels)
+            && self.namespace().is_none_or(|namespace| namespace == run.namespace())
+            && (kind.is_empty() || kind == run.kind())
+            && run.name().contains(name)
     }
 
     /// Whether a run matches all conditions of the request except [`RunQuery::filter`].
@@ -177,6 +201,14 @@ fn parse_time_or_date(field: &str, text: &str, offset_ms: i64) -> Result<Option<
         Ok(midnight) => Ok(midnight.map(|midnight| midnight.plus_millis(offset_ms))),
         Err(_) => fields::time(field, text),
     }
+}
+
+/// Returns the range of the run IDs that begin with `prefix`.
+fn find_ids(prefix: &str) -> Option<RangeInclusive<RunId>> {
+    // The first of the 26 characters only stands for three bits.
+    let prefix = prefix.to_ascii_uppercase();
+    let last = if prefix.is_empty() { "7" } else { &prefix };
+    Some(format!("{prefix:0<26}").parse().ok()?..=format!("{last:Z<26}").parse().ok()?)
 }
 
 /// Returns the lowest ID of a run that is accepted at `time`, or `None` if a run ID cannot contain

@@ -1,6 +1,7 @@
 //! An index of all runs in memory, which needs about 200 bytes for each run.
 
 mod columns;
+mod listing;
 mod pipelines;
 mod repositories;
 mod results;
@@ -16,6 +17,7 @@ use tenon_engine::{RunId, Time};
 
 use crate::run_facts::RunFacts;
 use crate::usage::UsageSample;
+pub use listing::IndexedRun;
 pub use pipelines::{EndedRun, IndexedPipeline, RunResult};
 pub use repositories::{MainPipeline, RecentPipelines, RepositoryActivity, RepositoryScope};
 pub use select::{CandidateRun, ListPosition, SearchScope, SearchTimeout, SortField, SortOrder};

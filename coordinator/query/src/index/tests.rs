@@ -447,3 +447,27 @@ fn a_large_annotation_for_results_is_not_parsed() {
     };
     assert!(is_parsed(16_000) && !is_parsed(17_000));
 }
+
+#[test]
+fn a_list_finds_its_candidates_by_status_label_name_and_id() {
+    use tenon_proto::control::v1::ListRunsRequest;
+
+    let mut index = index(1..=20);
+    index.remove(facts(12).run);
+    let find = |request: ListRunsRequest, before: Option<u64>| -> Vec<u64> {
+        let query = crate::runs::RunQuery::new(request).unwrap();
+        let found = index.find_runs(&|run| query.may_admit(run), before.map(|it| facts(it).run), 3);
+        found.iter().map(|run| (run.0.timestamp_ms() - BEGAN) / 1000).collect()
+    };
+    let all = ListRunsRequest::default;
+    let failed = || ListRunsRequest { status: vec!["infrafailed".into()], ..all() };
+    assert_eq!(find(failed(), None), [18, 9, 6]);
+    assert_eq!(find(failed(), Some(6)), [3]);
+    assert_eq!(find(ListRunsRequest { labels: "!team".into(), ..all() }, None), [14, 7]);
+    let labels = "team=t0".into();
+    assert_eq!(find(ListRunsRequest { labels, kind: "TaskRun".into(), ..all() }, None), [20]);
+    assert_eq!(find(ListRunsRequest { name: "n-2".into(), ..all() }, None), [20, 2]);
+    let id_prefix = facts(4).run.to_string()[..10].to_ascii_lowercase();
+    assert_eq!(find(ListRunsRequest { id_prefix, ..all() }, None), [4]);
+    assert!(find(ListRunsRequest { id_prefix: "é!".into(), ..all() }, None).is_empty());
+}

@@ -70,8 +70,8 @@ impl ListWriter {
         if is_definition(self.wanted.kind.kind) {
             return read_definitions_page(&self.state.cache, &self.wanted, limit, &self.next);
         }
-        let node = &self.state.api.node;
-        let mut page = read_page(node, &self.state.cache, &self.wanted, limit, &self.next)?;
+        let (node, index) = (&self.state.api.node, &self.state.api.search_index);
+        let mut page = read_page(node, index, &self.state.cache, &self.wanted, limit, &self.next)?;
         if self.format == ResponseFormat::Json {
             for item in &mut page.items {
                 *item = helm::with_release(node, &self.wanted.caller, item.clone())?;

@@ -8,12 +8,15 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::{Value, json};
+use tenon_engine::origin::MAIN_BRANCH_LABEL;
 use tenon_engine::{RunId, Time};
 use tenon_kubernetes::kinds::ObjectOrigin;
 use tenon_kubernetes::options::ListOptions;
 use tenon_kubernetes::path::ObjectPath;
 use tenon_kubernetes::{ResourceKind, ResourceVersion, Status, convert};
 use tenon_node::Handle;
+use tenon_proto::control::v1::Run;
+use tenon_query::IndexedRun;
 use tenon_query::page_token::PageToken;
 use tenon_replica::replica::ObjectKey;
 use tenon_service::settings::TEKTON_NAMESPACE;
@@ -23,6 +26,7 @@ use super::cache::{CachedObject, ObjectSource, WatchCache, load_run};
 use super::errors::Result;
 use super::{namespaces, quotas, settings};
 use crate::access::{Caller, now};
+use crate::results::SearchIndex;
 use crate::runs::old_page_tokens;
 
 /// Number of runs that are read from the history at once.
@@ -131,6 +135,7 @@ fn parse_page_token(token: &str) -> Result<(u64, RunId)> {
 /// Blocks the thread. The caller must update the watch cache first.
 pub fn read_page(
     node: &Handle,
+    search_index: &SearchIndex,
     cache: &WatchCache,
     wanted: &ObjectSelection,
     limit: Option<usize>,
@@ -192,10 +197,15 @@ pub fn read_page(
     }
     let limit = limit.unwrap_or(usize::MAX);
     let (mut taken, mut bytes) = (None, 0);
+    let uses_index = wanted.kind.home == ObjectOrigin::Run
+        && wanted.options.labels.keys_and_values().next().is_some();
+    if uses_index {
+        search_index.update(node)?;
+    }
     loop {
         let mut runs = Vec::new();
         let mut last = None;
-        node.visit_runs(&|it| list.includes_namespace(it), before, &mut |run| {
+        let mut visit = |run: Run| {
             last = run.id.parse::<RunId>().ok();
             if list.may_match(&run) {
                 runs.extend(last);
@@ -205,7 +215,12 @@ pub fn read_page(
             } else {
                 ControlFlow::Continue(())
             }
-        })?;
+        };
+        if uses_index {
+            search_index.visit_wanted(node, &|it| list.may_have_labels(it), before, &mut visit)?;
+        } else {
+            node.visit_runs(&|it| list.includes_namespace(it), before, &mut visit)?;
+        }
         let is_end = runs.len() < RUNS_PER_BATCH;
         for run in runs {
             if let Some(taken) = taken.filter(|_| items.len() >= limit || bytes >= PAGE_BYTES) {
@@ -286,10 +301,27 @@ struct RunObjectList<'a> {
 impl RunObjectList<'_> {
     /// Returns whether a run can have matching objects. This only checks the summary of the run,
     /// which is faster than reading the objects.
-    fn may_match(&self, run: &tenon_proto::control::v1::Run) -> bool {
+    fn may_match(&self, run: &Run) -> bool {
         let kind = self.wanted.kind.kind;
         (run.kind == "PipelineRun" || !["PipelineRun", "CustomRun"].contains(&kind))
             && (kind != "Event" || has_events(run.ended_at.as_deref(), self.now))
+    }
+
+    /// Returns whether a run can have an object with the selected labels. The index only contains
+    /// the labels of the run's own object, and these are only complete when the run has ended.
+    fn may_have_labels(&self, run: IndexedRun<'_>) -> bool {
+        let (kind, selector) = (self.wanted.kind.kind, &self.wanted.options.labels);
+        let can_differ = |key: &str| {
+            key == MAIN_BRANCH_LABEL || key.starts_with("tekton.dev/") && run.label(key).is_none()
+        };
+        let may_match_itself = || {
+            run.may_have_labels(selector) || selector.keys_and_values().any(|it| can_differ(it.0))
+        };
+        self.includes_namespace(run.namespace())
+            && (!run.has_ended()
+                || self.cached.contains(&run.id())
+                || run.may_have_children(kind)
+                || run.kind() == kind && may_match_itself())
     }
 
     fn includes_namespace(&self, namespace: &str) -> bool {

@@ -29,6 +29,7 @@ use super::read::{ListPage, ObjectSelection, read_page, to_api_version};
 use super::responses::{content, current_time};
 use crate::access::{Account, StreamErrorFormat, TOKEN_PROTOCOL_PREFIX, wait_until_invalid};
 use crate::events::stream_limits::CountedStream;
+use crate::results::SearchIndex;
 
 /// The interval between bookmark events, which tell a watching client the `resourceVersion` it has
 /// caught up to.
@@ -44,6 +45,7 @@ type ChargedLine = (Bytes, Option<ResponseCharge>);
 /// The state of a client's `watch` request, including the events not yet sent.
 pub struct Watcher {
     node: Handle,
+    search_index: Arc<SearchIndex>,
     /// Charges the memory of this watch to its client. `None` for agents and coordinators, which
     /// have no budget.
     account: Option<Account>,
@@ -90,6 +92,7 @@ impl Watcher {
                 is_first: true,
             },
             node: call.state.api.node.clone(),
+            search_index: call.state.api.search_index.clone(),
             account: call.parts.extensions.get().cloned(),
             next_page: String::new(),
             initial: InitialObjects::default(),
@@ -123,8 +126,9 @@ impl Watcher {
     /// Reads the next page of existing objects.
     async fn read_current(&self, limit: Option<usize>) -> Result<ListPage> {
         let (node, cache) = (self.node.clone(), self.cache.clone());
+        let index = self.search_index.clone();
         let (wanted, after) = (self.wanted.clone(), self.next_page.clone());
-        let read = blocking(move || Ok(read_page(&node, &cache, &wanted, limit, &after)));
+        let read = blocking(move || Ok(read_page(&node, &index, &cache, &wanted, limit, &after)));
         match &self.account {
             Some(account) => account.thread_limit().scope(read).await?,
             None => read.await?,

@@ -11,7 +11,7 @@ use tenon_engine::RunId;
 use tenon_fault::Result;
 use tenon_node::Handle;
 use tenon_proto::control::v1::Run;
-use tenon_query::{Index, RunFacts};
+use tenon_query::{Index, IndexedRun, RunFacts};
 use tenon_replica::replica::{ChangedSubject, Children};
 use tenon_service::object_keys::REPOSITORY;
 use tenon_service::{blocking, stored};
@@ -22,8 +22,8 @@ use tokio_util::sync::CancellationToken;
 const UPDATE_INTERVAL: Duration = Duration::from_secs(5);
 /// The total size of labels, in bytes, above which a batch of runs is added to the search index.
 const MAX_BATCH_LABEL_BYTES: usize = 8 << 20;
-/// The number of a repository's run IDs that are read while the search index is locked once.
-const REPOSITORY_BATCH_RUNS: usize = 256;
+/// The number of run IDs for a list that are read while the search index is locked once.
+const BATCH_RUNS: usize = 256;
 
 /// The search index of all runs, shared by all requests.
 #[derive(Default)]
@@ -77,12 +77,34 @@ impl SearchIndex {
         &self,
         node: &Handle,
         repository: &str,
+        before: Option<RunId>,
+        visit: &mut dyn FnMut(Run) -> ControlFlow<()>,
+    ) -> Result<()> {
+        let find = |index: &Index, before| index.runs_of_repository(repository, before, BATCH_RUNS);
+        self.visit_batches(node, find, before, visit)
+    }
+
+    /// Like [`SearchIndex::visit_repository`], for the runs that `is_wanted` accepts.
+    pub fn visit_wanted(
+        &self,
+        node: &Handle,
+        is_wanted: &dyn Fn(IndexedRun<'_>) -> bool,
+        before: Option<RunId>,
+        visit: &mut dyn FnMut(Run) -> ControlFlow<()>,
+    ) -> Result<()> {
+        let find = |index: &Index, before| index.find_runs(is_wanted, before, BATCH_RUNS);
+        self.visit_batches(node, find, before, visit)
+    }
+
+    fn visit_batches(
+        &self,
+        node: &Handle,
+        find: impl Fn(&Index, Option<RunId>) -> Vec<RunId>,
         mut before: Option<RunId>,
         visit: &mut dyn FnMut(Run) -> ControlFlow<()>,
     ) -> Result<()> {
         loop {
-            let batch = self
-                .read(|index| index.runs_of_repository(repository, before, REPOSITORY_BATCH_RUNS));
+            let batch = self.read(|index| find(index, before));
             let Some(oldest) = batch.last() else { return Ok(()) };
             before = Some(*oldest);
             for id in batch {
@@ -111,7 +133,8 @@ impl SearchIndex {
         *self.version.lock().unwrap_or_else(PoisonError::into_inner) = Some(version);
     }
 
-    fn update(&self, node: &Handle) -> Result<()> {
+    /// Like [`SearchIndex::catch_up`], but blocks the thread.
+    pub fn update(&self, node: &Handle) -> Result<()> {
         let _turn = self.update_lock.lock().unwrap_or_else(PoisonError::into_inner);
         let changes = node.changes();
         // The version is read first. Changes during the update are then read again by the next one.

@@ -6,6 +6,7 @@ use prost::Message as _;
 use tenon_fault::Result;
 use tenon_node::Handle;
 use tenon_proto::control::v1::{ListRunsRequest, ListRunsResponse, Run};
+use tenon_query::IndexedRun;
 use tenon_query::runs::RunQuery;
 use tenon_service::blocking;
 use tokio::time::Instant;
@@ -46,7 +47,8 @@ impl Api {
         // A filter with few matches can take long. After three quarters of the time, the response
         // contains the runs found so far, and a token for the next page.
         let until = context.deadline - context.deadline.duration_since(Instant::now()) / 4;
-        let (caller, uses_index) = (context.caller.clone(), query.repository().is_some());
+        let caller = context.caller.clone();
+        let uses_index = query.repository().is_some() || query.has_indexed_condition();
         let read = move |node: &Handle, index: &SearchIndex| {
             Ok(ListRunsResponse { last_seq, ..read_page(node, index, &query, &caller, until)? })
         };
@@ -58,7 +60,7 @@ impl Api {
     }
 }
 
-/// Reads a page of runs. The index is only used if the query names a repository.
+/// Reads a page of runs. The index is only used if it can decide a condition of the query.
 fn read_page(
     node: &Handle,
     index: &SearchIndex,
@@ -89,6 +91,11 @@ fn read_page(
         |it: &str| query.namespace().is_none_or(|name| name == it) && caller.can_access(it);
     match query.repository() {
         Some(repository) => index.visit_repository(node, repository, query.before, &mut visit)?,
+        None if query.has_indexed_condition() => {
+            let is_wanted =
+                |run: IndexedRun<'_>| query.may_admit(run) && caller.can_access(run.namespace());
+            index.visit_wanted(node, &is_wanted, query.before, &mut visit)?;
+        }
         None => node.visit_runs(&is_wanted, query.before, &mut visit)?,
     }
     node.mark_pending_approvals(&mut runs);
