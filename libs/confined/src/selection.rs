@@ -8,8 +8,13 @@ use std::fs::{File, Metadata};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crate::{ConfinedDir, split};
+
+const SECOND_NS: i64 = 1_000_000_000;
+/// The longest time for which the kernel gives all changes the same time, with a margin.
+const CLOCK_TICK_NS: i64 = 20_000_000;
 
 /// The entries of a directory that is described instead of copied.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -99,6 +104,23 @@ impl SelectedEntry {
 }
 
 impl Selection {
+    /// Waits until every further change of a selected file gives it another change time. Content that
+    /// is read before could be replaced without a trace in a later selection.
+    #[expect(clippy::disallowed_methods, reason = "no event announces the next tick of a clock")]
+    pub fn wait_for_later_time(&self) {
+        let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let now = i64::try_from(since_epoch.as_nanos()).unwrap_or(i64::MAX);
+        let waits = self.entries.iter().filter_map(|entry| {
+            let SelectedContent::File(SelectedFile { changed_ns, .. }) = entry.content else {
+                return None;
+            };
+            // Some file systems only store even seconds.
+            let tick = if changed_ns % SECOND_NS == 0 { 2 * SECOND_NS } else { CLOCK_TICK_NS };
+            u64::try_from(changed_ns.saturating_add(tick).saturating_sub(now).min(tick)).ok()
+        });
+        std::thread::sleep(Duration::from_nanos(waits.max().unwrap_or(0)));
+    }
+
     /// Returns a reader for the content of the selected files. Each thread needs its own.
     pub fn reader(&self) -> SelectionReader<'_> {
         SelectionReader { root: &self.root, parent: None }
@@ -135,5 +157,5 @@ impl SelectionReader<'_> {
 }
 
 fn to_nanoseconds(seconds: i64, nanoseconds: i64) -> i64 {
-    seconds.saturating_mul(1_000_000_000).saturating_add(nanoseconds)
+    seconds.saturating_mul(SECOND_NS).saturating_add(nanoseconds)
 }

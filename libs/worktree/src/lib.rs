@@ -1,4 +1,4 @@
-//! Determines which files of a working tree Git tracks and ignores, and copies them.
+//! Determines which files of a working tree Git tracks and ignores, and selects them for a copy.
 //!
 //! A step can control `.git`, and Git would start the programs in its configuration. Git may also be
 //! missing. This crate therefore reads the files of a repository itself, and never runs Git.
@@ -8,20 +8,25 @@
 mod budget;
 mod clean_copy;
 mod config;
-mod copier;
 mod directories;
+mod entry_list;
 mod ignore;
 mod index;
 mod index_times;
 mod objects;
+mod old_copier;
+mod packed_refs;
 mod references;
 mod repository;
+mod write;
 
-pub use clean_copy::{CleanCopy, CopiedFiles};
+pub use clean_copy::{CleanFiles, mark_as_tracked, select_repository};
 pub use config::GitConfig;
-pub use copier::{Copier, CopyLimits};
 pub use directories::{GitDirectories, Scope};
+pub use entry_list::CopyLimits;
 pub use ignore::IgnoreRules;
 pub use index_times::{TimeChange, read_index_times, update_index_times};
 pub use objects::check_objects;
+pub use old_copier::{CleanCopy, CopiedFiles, Copier};
 pub use references::copy_references;
+pub use write::write_selection;

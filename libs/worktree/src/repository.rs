@@ -83,14 +83,11 @@ impl Repository {
     /// it. The path is relative to `root`.
     pub fn tracks(&self, path: &Path) -> bool {
         let Some(all) = &self.tracked else { return true };
-        let path = path.as_os_str().as_bytes();
-        let inside = [path, b"/"].concat();
-        let has = |from: &[u8], is: &dyn Fn(&[u8]) -> bool| {
-            let at = all.partition_point(|tracked| &tracked[..] < from);
-            all.get(at).is_some_and(|tracked| is(tracked))
-        };
-        has(path, &|tracked| tracked == path)
-            || has(&inside, &|tracked| tracked.starts_with(&inside))
+        self.is_in_index(path) || {
+            let inside = [path.as_os_str().as_bytes(), b"/"].concat();
+            let first = all.partition_point(|tracked| *tracked < inside);
+            all.get(first).is_some_and(|tracked| tracked.starts_with(&inside))
+        }
     }
 }
 

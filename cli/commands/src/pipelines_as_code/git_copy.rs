@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use tempfile::TempDir;
-use tenon_worktree::{Copier, CopyLimits, GitDirectories, check_objects, copy_references};
+use tenon_worktree::{CopyLimits, GitDirectories, check_objects, copy_references};
 
 use super::git_process::{git_command, read_text};
 
@@ -34,8 +34,7 @@ impl GitCopy {
     /// Copies a repository's references and settings. Fails if `.git` leads to another project.
     pub fn new(original: &GitDirectories) -> io::Result<GitCopy> {
         let directory = create_temporary_directory()?;
-        let mut copier = Copier::new(LIMITS, &|| false);
-        copy_references(original, directory.path(), &mut copier, |config| {
+        copy_references(original, directory.path(), LIMITS, |config| {
             config.retain(&KEPT_SETTINGS);
             config.0.splice(..0, read_url_rewrites(&original.root));
         })?;

@@ -4,13 +4,13 @@ use std::io;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
-use tenon_confined::ConfinedDir;
+use tenon_confined::{ConfinedDir, SelectedEntry};
 
-use crate::copier::unless_missing;
+use crate::entry_list::{EntryList, is_lock, unless_missing};
 use crate::objects::{check_objects, read_alternates};
-use crate::{Copier, GitConfig, GitDirectories, Scope, copy_references};
+use crate::references::select_references;
+use crate::{GitConfig, GitDirectories, Scope};
 
-const MAX_PACKED_BYTES: u64 = 512 << 20;
 /// The settings that a clone has, and those that explain the state of the copied files.
 const KEPT_SETTINGS: [&str; 13] = [
     "core.filemode",
@@ -35,46 +35,53 @@ const INDEX_SETTINGS: [(&str, &str); 2] =
 const LFS_SETTINGS: [(&str, &str); 2] =
     [("filter.lfs.clean", "git-lfs clean -- %f"), ("filter.lfs.smudge", "git-lfs smudge -- %f")];
 
-/// Creates the directory `git_dir`. Returns whether the original is a sparse checkout.
-pub fn copy_history(
-    original: &GitDirectories,
+/// Adds the sorted entries of the repository whose working tree begins at `root`, at the path `git_dir`.
+/// Returns whether the original is a sparse checkout.
+pub fn select_history(
+    root: &Path,
     scope: &Scope,
     git_dir: &Path,
-    copier: &mut Copier<'_>,
+    list: &mut EntryList<'_>,
 ) -> io::Result<bool> {
-    copier.create_directory(git_dir)?;
+    let found = GitDirectories::find(root, scope).filter(|found| found.root == root);
+    let original = found.ok_or_else(|| {
+        io::Error::other(
+            "it does not lead to a repository that this task can use; run in a normal clone, or \
+             remove this entry",
+        )
+    })?;
+    // Git does not regard a directory without this file as a repository.
+    if unless_missing(original.own.join("HEAD").symlink_metadata())?.is_none() {
+        return Ok(false);
+    }
+    let start = list.entries.len();
+    list.push(SelectedEntry::directory(git_dir.to_owned()))?;
     let mut is_sparse = false;
-    // Git writes objects before the references and the index, so they are copied last.
-    let shared = copy_references(original, git_dir, copier, |config| {
+    // Git writes objects before the references and the index, so they are listed last.
+    let shared = select_references(&original, git_dir, list, |config| {
         is_sparse = config.get("core.sparsecheckout") == Some("true");
         edit_config(config, original.common.join("lfs/objects").is_dir());
     })?;
-    remove_stash(&ConfinedDir::open(&shared)?)?;
-    let is_index =
-        |path: &Path| path == Path::new("index") || has_name_prefix(path, "sharedindex.");
     let own = ConfinedDir::open_without_links(&original.own)?;
-    copier.copy_content(&own, git_dir, &|path| !is_index(path))?;
+    for (name, _) in own.entries()? {
+        if (name == "index" || has_name_prefix(Path::new(&name), "sharedindex."))
+            && let Some(file) = unless_missing(own.entry(&name))?
+        {
+            list.push_content(&file, git_dir.join(name))?;
+        }
+    }
     for name in ["hooks", "info", "objects", "objects/info"] {
-        copier.create_directory(&shared.join(name))?;
+        list.push(SelectedEntry::directory(shared.join(name)))?;
     }
-    copy_objects(&original.common.join("objects"), scope, &shared.join("objects"), copier)?;
+    select_objects(&original.common.join("objects"), scope, &shared.join("objects"), list)?;
     // A checkout only stores the current LFS files, but a user's repository has all old versions too.
-    if matches!(scope, Scope::Directory(_)) {
-        copier.copy_all(&ConfinedDir::open_without_links(&original.common)?, &["lfs"], &shared)?;
+    let lfs = original.common.join("lfs");
+    if matches!(scope, Scope::Directory(_)) && unless_missing(lfs.symlink_metadata())?.is_some() {
+        list.push(SelectedEntry::directory(shared.join("lfs")))?;
+        list.push_tree(&lfs, &shared.join("lfs"), &is_lock)?;
     }
+    list.sort_from(start);
     Ok(is_sparse)
-}
-
-/// Removes the reference `refs/stash`, which no clone has. It stays in the format reftable.
-fn remove_stash(git_dir: &ConfinedDir) -> io::Result<()> {
-    git_dir.remove_tree("refs/stash")?;
-    let Some(packed) = unless_missing(git_dir.read("packed-refs", MAX_PACKED_BYTES))? else {
-        return Ok(());
-    };
-    let lines = packed.split_inclusive(|byte| *byte == b'\n');
-    let kept: Vec<u8> =
-        lines.filter(|line| !line.ends_with(b" refs/stash\n")).flatten().copied().collect();
-    git_dir.write("packed-refs", &kept, 0o644)
 }
 
 fn edit_config(config: &mut GitConfig, has_lfs_objects: bool) {
@@ -101,8 +108,12 @@ fn remove_credentials(url: &str) -> Option<String> {
     Some(url)
 }
 
-/// Hard links would be faster, but a step could then change the user's objects.
-fn copy_objects(from: &Path, scope: &Scope, to: &Path, copier: &mut Copier<'_>) -> io::Result<()> {
+fn select_objects(
+    from: &Path,
+    scope: &Scope,
+    to: &Path,
+    list: &mut EntryList<'_>,
+) -> io::Result<()> {
     let directories = match scope {
         Scope::Machine => check_objects(from)?,
         Scope::Directory(_) if read_alternates(from)?.is_empty() => vec![from.to_owned()],
@@ -115,9 +126,7 @@ fn copy_objects(from: &Path, scope: &Scope, to: &Path, copier: &mut Copier<'_>) 
     let is_optional = |path: &Path| {
         ["info", "multi-pack-index", "tmp_"].iter().any(|prefix| has_name_prefix(path, prefix))
     };
-    directories.iter().try_for_each(|directory| {
-        copier.copy_content(&ConfinedDir::open_without_links(directory)?, to, &is_optional)
-    })
+    directories.iter().try_for_each(|directory| list.push_tree(directory, to, &is_optional))
 }
 
 fn has_name_prefix(path: &Path, prefix: &str) -> bool {

@@ -1,29 +1,33 @@
-//! Copies a working tree, so that the result equals a fresh clone with the uncommitted changes.
+//! Selects the files of a working tree, so that their copy equals a fresh clone with the uncommitted
+//! changes.
 //!
-//! The copy never shares a file with the original. If it is uncertain which files Git tracks or
-//! ignores, the copy fails.
+//! Only Git's own small files are read. If it is uncertain which files Git tracks or ignores, the
+//! selection fails.
 
 mod history;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeSet;
-use std::fs;
-use std::io::{self, ErrorKind};
+use std::io::{self, Read as _};
 use std::os::unix::ffi::OsStrExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use tenon_confined::{ConfinedDir, Visit, Visitor, WalkEntry};
+use tenon_confined::{
+    ConfinedDir, SelectedContent, SelectedEntry, Selection, Visit, Visitor, WalkEntry,
+};
 
-use crate::copier::unless_missing;
-use crate::{Copier, GitDirectories, IgnoreRules, Scope};
+use crate::entry_list::{EntryList, unless_missing};
+use crate::{CopyLimits, IgnoreRules, Scope};
 
 /// The file that lists the tracked files of a copy without `.git`, with a null byte after each path.
 const TRACKED_LIST: &str = ".tenon-tracked";
-/// The maximum total length of the copied paths, in bytes.
-const MAX_PATH_BYTES: usize = 256 << 20;
+/// The maximum length of this file, in bytes.
+const MAX_LIST_BYTES: u64 = 256 << 20;
 /// The directory through which the tasks of imported pipelines exchange files.
 const EXCHANGE_DIRECTORY: &str = ".tenon-artifacts";
+/// Only so many bytes of a `.gitattributes` are searched for the filter of Git LFS.
+const MAX_ATTRIBUTES_BYTES: u64 = 1 << 20;
 
 const SPARSE_WARNING: &str = "it is a sparse checkout, so a clone has more files";
 const SUBMODULE_WARNING: &str =
@@ -32,173 +36,176 @@ const LFS_WARNING: &str = "some files are only Git LFS pointers; `git lfs pull` 
 const EXCLUDES_WARNING: &str = "the copy can contain files that core.excludesFile ignores; move \
                                 these patterns to .git/info/exclude";
 
-/// A request to copy the files that Git tracks or does not ignore, and their repositories.
-pub struct CleanCopy<'a> {
-    /// The absolute path of the original, without links.
-    pub source: &'a Path,
-    /// The absolute path of the new directory, without links. No step may have access to it yet.
-    pub target: &'a Path,
-    pub scope: Scope,
-    /// Selects further entries to leave out, by their relative path and whether they are directories.
-    pub is_excluded: &'a mut dyn FnMut(&Path, bool) -> bool,
-}
-
-/// The result of a [`CleanCopy`].
+/// The files that Git tracks or does not ignore, and their repositories.
 #[derive(Debug, Default)]
-pub struct CopiedFiles {
+pub struct CleanFiles {
+    pub selection: Selection,
     /// The known differences from a fresh clone, as messages for the user.
     pub warnings: BTreeSet<&'static str>,
-    /// The relative paths, in the format of [`TRACKED_LIST`].
-    paths: Vec<u8>,
 }
 
-impl CopiedFiles {
-    /// Ensures that a clean copy of the copy in `target` has the same files. Without `.git`, it would
-    /// otherwise lack the tracked files that match a pattern in `.gitignore`.
-    pub fn mark_as_tracked(&self, target: &Path) -> io::Result<()> {
-        let target = ConfinedDir::open(target)?;
-        if target.metadata(".git").is_ok() {
-            return Ok(());
-        }
-        target.write(TRACKED_LIST, &self.paths, 0o644)
-    }
-}
-
-impl CleanCopy<'_> {
-    pub fn create(self, copier: Copier<'_>) -> io::Result<CopiedFiles> {
-        self.copy(copier, true)
-    }
-
-    /// Only cleans the repositories. `is_excluded` alone selects the other files and directories.
-    pub fn create_with_selected_files(self, copier: Copier<'_>) -> io::Result<()> {
-        self.copy(copier, false).map(drop)
-    }
-
-    fn copy(self, mut copier: Copier<'_>, is_like_clone: bool) -> io::Result<CopiedFiles> {
-        let root = ConfinedDir::open_without_links(self.source)?;
-        let listed = unless_missing(root.read(TRACKED_LIST, MAX_PATH_BYTES as u64))?;
-        let limits = copier.walk_limits();
+impl CleanFiles {
+    /// Selects the files of `source`, which is an absolute path without links. `is_excluded` leaves out
+    /// further entries, by their relative path and whether they are directories.
+    pub fn select(
+        source: &Path,
+        scope: &Scope,
+        limits: CopyLimits,
+        is_excluded: &mut dyn FnMut(&Path, bool) -> bool,
+        is_cancelled: &dyn Fn() -> bool,
+    ) -> io::Result<CleanFiles> {
+        let root = ConfinedDir::open_without_links(source)?;
+        let listed = unless_missing(root.read(TRACKED_LIST, MAX_LIST_BYTES))?;
         let tracked = listed.iter().flat_map(|list| list.split(|byte| *byte == 0));
         let tracked = tracked.take(limits.entries).map(<[u8]>::to_vec).collect();
-        let mut rules = IgnoreRules::new(self.scope.clone());
-        let has_repository = rules.add_top_directory_with_files(self.source, tracked);
-        copier.create_directory(self.target)?;
-        let copied = CopiedFiles::default();
+        let mut rules = IgnoreRules::new(scope.clone());
+        let has_repository = rules.add_top_directory_with_files(source, tracked);
+        let list = EntryList::new(source, limits, is_cancelled);
+        let warnings = BTreeSet::new();
         let mut walk =
-            CopyWalk { request: self, copier, rules, has_repository, is_like_clone, copied };
-        root.walk(limits, &mut walk)?;
+            CleanWalk { source, scope, is_excluded, list, rules, has_repository, warnings };
+        root.walk(walk.list.walk_limits(), &mut walk)?;
         walk.rules.check_complete()?;
-        walk.copied.warnings.extend(walk.rules.has_unread_excludes().then_some(EXCLUDES_WARNING));
-        Ok(walk.copied)
+        let is_local = walk.is_local();
+        let mut warnings = walk.warnings;
+        let selection = Selection { root: source.to_owned(), entries: walk.list.entries };
+        warnings.extend(walk.rules.has_unread_excludes().then_some(EXCLUDES_WARNING));
+        warnings.extend((is_local && has_lfs_pointers(&selection)).then_some(LFS_WARNING));
+        selection.wait_for_later_time();
+        Ok(CleanFiles { selection, warnings })
     }
 }
 
-struct CopyWalk<'a, 'b> {
-    request: CleanCopy<'a>,
-    copier: Copier<'b>,
+/// Ensures that a clean copy of a selection's copy has the same files. Without `.git`, it would
+/// otherwise lack the tracked files that match a pattern in `.gitignore`.
+pub fn mark_as_tracked(entries: &mut Vec<SelectedEntry>) {
+    let find = |name: &str| entries.binary_search_by(|entry| (*entry.path).cmp(Path::new(name)));
+    let (Err(_), Err(position)) = (find(".git"), find(TRACKED_LIST)) else { return };
+    let files = entries.iter().filter(|entry| entry.content != SelectedContent::Directory);
+    let paths = files.flat_map(|entry| entry.path.as_os_str().as_bytes().iter().chain(&[0]));
+    let content = SelectedContent::Generated(paths.copied().collect());
+    let list = SelectedEntry { path: TRACKED_LIST.into(), mode: 0o644, modified_ns: 0, content };
+    entries.insert(position, list);
+}
+
+/// Returns the sorted entries of a repository that depends on no other directory, and has neither
+/// hooks nor credentials. `git_path` is the path of the original `.git` relative to `root`, the root of
+/// the selection.
+pub fn select_repository(
+    root: &Path,
+    git_path: &Path,
+    scope: &Scope,
+    is_cancelled: &dyn Fn() -> bool,
+) -> io::Result<CleanFiles> {
+    let mut list = EntryList::new(root, CopyLimits::default(), is_cancelled);
+    let is_sparse = history::select_history(&find_tree(root, git_path), scope, git_path, &mut list)
+        .map_err(|error| add_path(git_path, &error))?;
+    Ok(CleanFiles {
+        selection: Selection { root: root.to_owned(), entries: list.entries },
+        warnings: is_sparse.then_some(SPARSE_WARNING).into_iter().collect(),
+    })
+}
+
+struct CleanWalk<'a> {
+    source: &'a Path,
+    scope: &'a Scope,
+    is_excluded: &'a mut dyn FnMut(&Path, bool) -> bool,
+    list: EntryList<'a>,
     rules: IgnoreRules,
     /// Whether the top directory belongs to a repository.
     has_repository: bool,
-    /// Whether the copy omits ignored files and empty directories.
-    is_like_clone: bool,
-    copied: CopiedFiles,
+    warnings: BTreeSet<&'static str>,
 }
 
-impl Visitor for CopyWalk<'_, '_> {
+impl Visitor for CleanWalk<'_> {
     fn enter(&mut self, entry: &WalkEntry<'_>) -> io::Result<Visit> {
-        self.copy_entry(entry)
-            .map_err(|error| io::Error::new(error.kind(), format!("{:?}: {error}", entry.path)))
+        self.select_entry(entry).map_err(|error| add_path(entry.path, &error))
     }
 
     /// The only empty directories of a clone are submodules that are not checked out.
     fn leave(&mut self, directory: &WalkEntry<'_>) -> io::Result<()> {
-        if !self.is_like_clone {
+        if self.list.entries.last().is_none_or(|last| last.path != directory.path) {
             return Ok(());
         }
-        if self.rules.is_in_index(&self.request.source.join(directory.path)) {
-            if self.is_local()
-                && self.request.target.join(directory.path).read_dir()?.next().is_none()
-            {
-                self.copied.warnings.insert(SUBMODULE_WARNING);
-            }
-            return Ok(());
+        if !self.rules.is_in_index(&self.source.join(directory.path)) {
+            self.list.entries.pop();
+        } else if self.is_local() {
+            self.warnings.insert(SUBMODULE_WARNING);
         }
-        match fs::remove_dir(self.request.target.join(directory.path)) {
-            Err(error) if error.kind() == ErrorKind::DirectoryNotEmpty => Ok(()),
-            removed => removed,
-        }
+        Ok(())
     }
 }
 
-impl CopyWalk<'_, '_> {
-    fn copy_entry(&mut self, entry: &WalkEntry<'_>) -> io::Result<Visit> {
-        let source = self.request.source.join(entry.path);
-        let target = self.request.target.join(entry.path);
+impl CleanWalk<'_> {
+    fn select_entry(&mut self, entry: &WalkEntry<'_>) -> io::Result<Visit> {
         let is_git = entry.name == ".git";
-        if (self.request.is_excluded)(entry.path, is_git || entry.metadata.is_dir()) {
+        if (self.is_excluded)(entry.path, is_git || entry.metadata.is_dir()) {
             return Ok(Visit::Skip);
         }
         if is_git {
-            self.copy_repository(source.parent().unwrap_or(&source), &target)?;
+            let tree = find_tree(self.source, entry.path);
+            let is_sparse = history::select_history(&tree, self.scope, entry.path, &mut self.list)?;
+            self.warnings.extend(is_sparse.then_some(SPARSE_WARNING));
             return Ok(Visit::Skip);
         }
-        if self.is_like_clone && self.is_ignored(entry, &source) {
+        if self.is_ignored(entry) {
             return Ok(Visit::Skip);
         }
+        let path = entry.path.to_owned();
         if entry.metadata.is_dir() {
-            self.copier.create_directory(&target)?;
-        } else if let Some(found) = unless_missing(entry.open())? {
-            if found.metadata.is_symlink() {
-                self.copier.copy_link(entry, &target)?;
-            } else if found.metadata.is_file() {
-                self.copier.copy_file(&found, &target)?;
-                if self.is_local() && is_lfs_pointer(&target, found.metadata.len()) {
-                    self.copied.warnings.insert(LFS_WARNING);
-                }
-            }
-            self.copied.paths.extend(entry.path.as_os_str().as_bytes().iter().chain(&[0]));
-        }
-        if self.copied.paths.len() > MAX_PATH_BYTES {
-            let limit = MAX_PATH_BYTES >> 20;
-            return Err(io::Error::other(format!("the paths exceed the limit of {limit} MiB")));
+            self.list.push(SelectedEntry::directory(path))?;
+        } else if entry.metadata.is_file() {
+            self.list.push(SelectedEntry::file(path, None, entry.metadata))?;
+        } else if entry.metadata.is_symlink()
+            && let Some(target) = unless_missing(entry.read_link())?
+        {
+            self.list.push(SelectedEntry::link(path, target, entry.metadata))?;
         }
         Ok(Visit::Enter)
     }
 
     /// In a checkout on a cluster, submodules and LFS files are only missing on request.
     fn is_local(&self) -> bool {
-        matches!(self.request.scope, Scope::Machine)
+        matches!(self.scope, Scope::Machine)
     }
 
-    fn is_ignored(&mut self, entry: &WalkEntry<'_>, source: &Path) -> bool {
-        source == self.request.target
-            || [TRACKED_LIST, EXCHANGE_DIRECTORY].map(Path::new).contains(&entry.path)
-            || self.rules.is_ignored(source, entry.metadata.is_dir())
-            || !self.has_repository && is_tool_output(entry) && !self.rules.is_tracked(source)
-    }
-
-    /// Copies the repository of the working tree that begins at `root`.
-    fn copy_repository(&mut self, root: &Path, git_dir: &Path) -> io::Result<()> {
-        let scope = &self.request.scope;
-        let found = GitDirectories::find(root, scope).filter(|found| found.root == root);
-        let original = found.ok_or_else(|| {
-            io::Error::other(
-                "it does not lead to a repository that this task can use; run in a normal clone, \
-                 or remove this entry",
-            )
-        })?;
-        // Git does not regard a directory without this file as a repository.
-        if unless_missing(original.own.join("HEAD").symlink_metadata())?.is_some() {
-            let is_sparse = history::copy_history(&original, scope, git_dir, &mut self.copier)?;
-            self.copied.warnings.extend(is_sparse.then_some(SPARSE_WARNING));
-        }
-        Ok(())
+    fn is_ignored(&mut self, entry: &WalkEntry<'_>) -> bool {
+        let source = self.source.join(entry.path);
+        entry.depth == 0 && (entry.name == TRACKED_LIST || entry.name == EXCHANGE_DIRECTORY)
+            || self.rules.is_ignored(&source, entry.metadata.is_dir())
+            || !self.has_repository && is_tool_output(entry) && !self.rules.is_tracked(&source)
     }
 }
 
-fn is_lfs_pointer(copy: &Path, bytes: u64) -> bool {
-    (120..150).contains(&bytes)
-        && fs::read(copy).is_ok_and(|text| text.starts_with(b"version https://git-lfs."))
+/// Returns the absolute path of the working tree that contains the entry `.git` at a relative path.
+fn find_tree(root: &Path, git_path: &Path) -> PathBuf {
+    root.iter().chain(git_path.parent().into_iter().flatten()).collect()
+}
+
+fn add_path(path: &Path, error: &io::Error) -> io::Error {
+    io::Error::new(error.kind(), format!("{path:?}: {error}"))
+}
+
+/// Returns whether a project uses Git LFS, and has a pointer in place of a file.
+fn has_lfs_pointers(selection: &Selection) -> bool {
+    let mut reader = selection.reader();
+    let mut read = |entry: &SelectedEntry| {
+        let mut text = Vec::new();
+        if let SelectedContent::File(file) = &entry.content
+            && let Ok(Some(file)) = reader.open(&entry.path, file)
+        {
+            // An unreadable file makes the copy fail.
+            let _ = file.take(MAX_ATTRIBUTES_BYTES).read_to_end(&mut text);
+        }
+        text
+    };
+    let entries = || selection.entries.iter();
+    entries()
+        .filter(|entry| entry.path.as_os_str().as_bytes().ends_with(b".gitattributes"))
+        .any(|entry| String::from_utf8_lossy(&read(entry)).contains("filter=lfs"))
+        && entries()
+            .filter(|entry| (120..150).contains(&entry.bytes()))
+            .any(|entry| read(entry).starts_with(b"version https://git-lfs."))
 }
 
 /// Returns whether a package manager or a compiler has certainly created a directory.

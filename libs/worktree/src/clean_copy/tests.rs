@@ -1,10 +1,10 @@
 //! Tests clean copies of real Git repositories.
 
-use std::path::PathBuf;
+use std::fs;
 use std::process::Command;
 
 use super::*;
-use crate::CopyLimits;
+use crate::write_selection;
 
 const PROJECT: &str = "mkdir -p app/dist app/empty; printf 'dist\\n*.log\\n' > .gitignore
     echo '*.tmp' > app/.gitignore; touch app/main app/kept.tmp app/dist/old gone; chmod 700 app/main
@@ -40,14 +40,23 @@ impl Home {
         String::from_utf8(output.stdout).unwrap().trim().to_owned()
     }
 
-    fn copy(&self, from: &str, to: &str, scope: Scope) -> io::Result<CopiedFiles> {
-        let [source, target] = &[from, to].map(|name| self.path.join(name));
-        let copier = Copier::new(CopyLimits::default(), &|| false);
-        CleanCopy { source, target, scope, is_excluded: &mut |_, _| false }.create(copier)
+    fn select(&self, from: &str, scope: &Scope) -> io::Result<CleanFiles> {
+        let source = self.path.join(from);
+        CleanFiles::select(&source, scope, CopyLimits::default(), &mut |_, _| false, &|| false)
+    }
+
+    fn write(&self, selection: &Selection, to: &str) {
+        assert!(selection.entries.is_sorted_by(|one, next| one.path < next.path));
+        fs::create_dir(self.path.join(to)).unwrap();
+        write_selection(selection, &self.path.join(to)).unwrap();
+    }
+
+    fn copy(&self, from: &str, to: &str, scope: Scope) -> io::Result<CleanFiles> {
+        self.select(from, &scope).inspect(|files| self.write(&files.selection, to))
     }
 
     /// Copies a directory as an agent copies a claim.
-    fn copy_claim(&self, from: &str, to: &str) -> io::Result<CopiedFiles> {
+    fn copy_claim(&self, from: &str, to: &str) -> io::Result<CleanFiles> {
         self.copy(from, to, Scope::Directory(self.path.join(from)))
     }
 }
@@ -60,6 +69,7 @@ fn a_copy_equals_a_clone_with_the_uncommitted_changes() {
         for tree in ["main", "linked"] {
             let home = Home::new(format);
             home.run("main", "git worktree add ../linked; git gc; git update-index --split-index");
+            home.run(tree, "git checkout -b a/b; git tag -am note v2; git branch c/d");
             home.run(tree, "git commit --allow-empty -m second; rm gone; touch new a.log");
             let expected = home.run(tree, state);
             home.copy(tree, "upload", Scope::Machine).unwrap();
@@ -90,8 +100,9 @@ fn submodules_keep_their_history_and_their_ignore_rules() {
 #[test]
 fn a_subdirectory_follows_the_rules_of_its_repository_even_after_an_upload() {
     let home = Home::new("");
-    let copied = home.copy("main/app", "upload", Scope::Machine).unwrap();
-    copied.mark_as_tracked(&home.path.join("upload")).unwrap();
+    let mut selection = home.select("main/app", &Scope::Machine).unwrap().selection;
+    mark_as_tracked(&mut selection.entries);
+    home.write(&selection, "upload");
     home.run("upload", "touch later.tmp");
     home.copy_claim("upload", "copy").unwrap();
     assert_eq!(home.run("copy", LIST), ".gitignore kept.tmp main");
@@ -123,6 +134,7 @@ fn the_stash_is_omitted_and_other_differences_are_reported() {
     home.run("main", "git stash -a; git gc; git config core.excludesFile '~/other'");
     home.run("main", "git submodule add ./ module; git submodule deinit -f module");
     home.run("main", "printf 'version https://git-lfs.%0100d' 0 > large");
+    home.run("main", "echo 'large filter=lfs' > .gitattributes");
     let warnings = home.copy("main", "copy", Scope::Machine).unwrap().warnings;
     assert_eq!(warnings, [EXCLUDES_WARNING, SUBMODULE_WARNING, LFS_WARNING].into());
     assert!(!home.run("copy", "git show-ref").contains("stash"));
@@ -151,4 +163,15 @@ fn a_claim_cannot_use_the_repository_around_it() {
     assert!(home.copy_claim("linked", "refused").is_err());
     home.copy_claim("main/app", "copy").unwrap();
     assert_eq!(home.run("copy", LIST), ".gitignore dist dist/old main");
+}
+
+#[test]
+fn a_selection_only_changes_with_the_files_of_the_copy() {
+    let home = Home::new("");
+    let select = || home.select("main", &Scope::Machine).unwrap().selection;
+    let first = select();
+    home.run("main", "touch a.log app/dist/new; git config core.pager other");
+    assert_eq!(select(), first);
+    home.run("main", "touch -r gone time.log; cp -p time.log gone");
+    assert_ne!(select(), first);
 }
