@@ -22,7 +22,8 @@ pub struct Selection {
     /// The directory with the files that have no [`SelectedFile::origin`]. The path is absolute, and
     /// contains no links.
     pub root: PathBuf,
-    /// Sorted by path, without duplicates. All parents of an entry are listed, except for the root.
+    /// Sorted by path, without duplicates. All parents of an entry are listed. The root is optional,
+    /// and has an empty path.
     pub entries: Vec<SelectedEntry>,
 }
 
@@ -33,8 +34,11 @@ pub struct SelectedEntry {
     pub path: PathBuf,
     /// The permissions, which can differ from those of the original.
     pub mode: u32,
-    /// The modification time in nanoseconds since the Unix epoch. Directories have 0.
+    /// The modification time in nanoseconds since the Unix epoch. For a directory, 0 stands for the
+    /// newest time of the selection.
     pub modified_ns: i64,
+    /// The user and the group, or `None` for those of the described directory.
+    pub owner: Option<(u32, u32)>,
     pub content: SelectedContent,
 }
 
@@ -44,6 +48,8 @@ pub enum SelectedContent {
     File(SelectedFile),
     /// A symbolic link with this target.
     Link(PathBuf),
+    /// Another name of the earlier file with this path.
+    HardLink(PathBuf),
     /// A regular file with this content.
     Generated(Vec<u8>),
 }
@@ -57,21 +63,31 @@ pub struct SelectedFile {
     pub inode: u64,
     /// The change time in nanoseconds since the Unix epoch.
     pub changed_ns: i64,
+    /// Identifies the content, if it is known.
+    pub hash: Option<[u8; 32]>,
 }
 
 impl SelectedEntry {
     pub fn directory(path: PathBuf) -> SelectedEntry {
-        SelectedEntry { path, mode: 0o755, modified_ns: 0, content: SelectedContent::Directory }
+        SelectedEntry {
+            path,
+            mode: 0o755,
+            modified_ns: 0,
+            owner: None,
+            content: SelectedContent::Directory,
+        }
     }
 
     /// Selects a regular file with the permissions that it would have in a new clone.
     pub fn file(path: PathBuf, origin: Option<PathBuf>, found: &Metadata) -> SelectedEntry {
         let changed_ns = to_nanoseconds(found.ctime(), found.ctime_nsec());
-        let file = SelectedFile { origin, bytes: found.len(), inode: found.ino(), changed_ns };
+        let file =
+            SelectedFile { origin, bytes: found.len(), inode: found.ino(), changed_ns, hash: None };
         SelectedEntry {
             path,
             mode: if found.mode() & 0o100 == 0 { 0o644 } else { 0o755 },
             modified_ns: to_nanoseconds(found.mtime(), found.mtime_nsec()),
+            owner: None,
             content: SelectedContent::File(file),
         }
     }
@@ -79,7 +95,13 @@ impl SelectedEntry {
     /// Creates an entry with the modification time of `found`.
     pub fn link(path: PathBuf, target: PathBuf, found: &Metadata) -> SelectedEntry {
         let modified_ns = to_nanoseconds(found.mtime(), found.mtime_nsec());
-        SelectedEntry { path, mode: 0o777, modified_ns, content: SelectedContent::Link(target) }
+        SelectedEntry {
+            path,
+            mode: 0o777,
+            modified_ns,
+            owner: None,
+            content: SelectedContent::Link(target),
+        }
     }
 
     /// Creates an entry with the modification time of `found`.
@@ -89,6 +111,7 @@ impl SelectedEntry {
             path,
             mode: 0o644,
             modified_ns,
+            owner: None,
             content: SelectedContent::Generated(content),
         }
     }
@@ -98,7 +121,9 @@ impl SelectedEntry {
         match &self.content {
             SelectedContent::File(file) => file.bytes,
             SelectedContent::Generated(content) => content.len() as u64,
-            SelectedContent::Directory | SelectedContent::Link(_) => 0,
+            SelectedContent::Directory
+            | SelectedContent::Link(_)
+            | SelectedContent::HardLink(_) => 0,
         }
     }
 }

@@ -11,6 +11,7 @@ use tenon_confined::{SelectedContent, Selection};
 const SECOND_NS: i64 = 1_000_000_000;
 
 /// Creates the entries of a selection in an empty directory, to which no step may have access yet.
+/// They belong to the current user.
 pub fn write_selection(selection: &Selection, directory: &Path) -> io::Result<()> {
     let mut reader = selection.reader();
     for entry in &selection.entries {
@@ -23,6 +24,7 @@ pub fn write_selection(selection: &Selection, directory: &Path) -> io::Result<()
                 continue;
             }
             SelectedContent::Link(destination) => symlink(destination, &target)?,
+            SelectedContent::HardLink(first) => fs::hard_link(directory.join(first), &target)?,
             SelectedContent::Generated(content) => {
                 let mut file = File::create_new(&target)?;
                 file.write_all(content)?;

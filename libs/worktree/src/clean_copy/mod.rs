@@ -84,7 +84,13 @@ pub fn mark_as_tracked(entries: &mut Vec<SelectedEntry>) {
     let files = entries.iter().filter(|entry| entry.content != SelectedContent::Directory);
     let paths = files.flat_map(|entry| entry.path.as_os_str().as_bytes().iter().chain(&[0]));
     let content = SelectedContent::Generated(paths.copied().collect());
-    let list = SelectedEntry { path: TRACKED_LIST.into(), mode: 0o644, modified_ns: 0, content };
+    let list = SelectedEntry {
+        path: TRACKED_LIST.into(),
+        mode: 0o644,
+        modified_ns: 0,
+        owner: None,
+        content,
+    };
     entries.insert(position, list);
 }
 
