@@ -69,12 +69,14 @@ pub fn print_output(
 pub fn validate(args: &ValidateArgs, state_dir: &Path) -> Result<Exit, Failure> {
     let sources = input::read_sources(&args.files.file)?;
     let free_text = tenon_intake::as_code::find_free_text_in_code(&sources);
-    let sources = pipelines_as_code::fill_placeholders(sources);
+    let checkout = pipelines_as_code::LazyCheckout::containing(&sources);
+    let sources = pipelines_as_code::fill_placeholders(sources, &checkout);
     let flags = input::feature_flags::parse_flags(&args.files.feature_flag)?;
     let has_policies = !input::feature_flags::read_policies(&sources)?.is_empty();
     let triggers = TriggerFiles::load(&sources);
     let others = triggers.remove_from(&sources);
-    let mut input = pipelines_as_code::check_files(others, &flags, &args.resolvers, state_dir)?;
+    let mut input =
+        pipelines_as_code::check_files(others, &checkout, &flags, &args.resolvers, state_dir)?;
     let template_warnings = installation::check_templates(&triggers, &flags);
     input.diagnostics.extend(free_text);
     input.diagnostics.extend(check_schedules(&input.bundle.documents, tenon_schedule::check_cron));
@@ -83,7 +85,7 @@ pub fn validate(args: &ValidateArgs, state_dir: &Path) -> Result<Exit, Failure> 
         input.diagnostics.retain(|it| it.span != error.span || it.source != error.source);
         input.diagnostics.push(error);
     }
-    pipelines_as_code::check_as_commit(&sources, &mut input);
+    pipelines_as_code::check_as_commit(&checkout, &mut input);
     input.diagnostics.extend(triggers.diagnostics.iter().cloned());
     input.diagnostics.extend(template_warnings.iter().cloned());
     for error in tenon_tekton::annotations::check_other_kinds(&sources) {

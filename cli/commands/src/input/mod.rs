@@ -30,7 +30,9 @@ pub use text_file::{decode_text, expand_home, literal_prefix, read_limited, read
 /// Reads and validates the pipeline files that the user has selected. The result also contains
 /// their errors.
 pub fn load(files: &FileArgs) -> Result<LoadedDocuments, Failure> {
-    let sources = pipelines_as_code::fill_placeholders(read_sources(&files.file)?);
+    let sources = read_sources(&files.file)?;
+    let checkout = pipelines_as_code::LazyCheckout::containing(&sources);
+    let sources = pipelines_as_code::fill_placeholders(sources, &checkout);
     Ok(check(&sources, &feature_flags::parse_flags(&files.feature_flag)?))
 }
 

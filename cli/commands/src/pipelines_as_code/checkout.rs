@@ -1,6 +1,7 @@
 //! Reads branches, remotes and changed files from the Git repository that contains the pipeline
 //! files.
 
+use std::cell::OnceCell;
 use std::collections::BTreeSet;
 use std::path::{Component, Path, PathBuf};
 
@@ -28,7 +29,7 @@ pub const PULL_REQUEST_NUMBER: &str = "pull_request_number";
 pub struct Checkout {
     /// The top directory of the working tree.
     pub root: PathBuf,
-    repository: ProjectGit,
+    pub(super) repository: ProjectGit,
     /// The name of the main Git remote of the repository, usually `origin`. `None` if there is no
     /// remote.
     remote: Option<String>,
@@ -36,6 +37,22 @@ pub struct Checkout {
     branch: Option<String>,
     /// The CI job in which this process runs, or `None` outside of CI systems.
     job: Option<CiJob>,
+}
+
+/// The [`Checkout`] of some files, which is only opened if it is needed, and then only once.
+pub struct LazyCheckout {
+    sources: Vec<Source>,
+    checkout: OnceCell<Checkout>,
+}
+
+impl LazyCheckout {
+    pub fn containing(sources: &[Source]) -> LazyCheckout {
+        LazyCheckout { sources: sources.to_vec(), checkout: OnceCell::new() }
+    }
+
+    pub(super) fn open(&self) -> &Checkout {
+        self.checkout.get_or_init(|| Checkout::containing(&self.sources))
+    }
 }
 
 /// The properties of a simulated push or pull request that could not be determined. They are
@@ -86,13 +103,13 @@ impl Checkout {
         checkout.branch = checkout.find_branch();
         let remotes = checkout.repository.remote_names();
         let is_there = |name: &String| remotes.contains(name);
-        let own = checkout
-            .branch
-            .as_ref()
-            .and_then(|branch| checkout.repository.setting(&format!("branch.{branch}.remote")));
+        let own = || {
+            let branch = checkout.branch.as_ref().filter(|_| remotes.len() > 1)?;
+            checkout.repository.setting(&format!("branch.{branch}.remote")).filter(is_there)
+        };
         let first = || remotes.first().cloned();
         let origin = Some("origin".to_owned()).filter(is_there);
-        checkout.remote = origin.or(own.filter(is_there)).or_else(first);
+        checkout.remote = origin.or_else(own).or_else(first);
         checkout
     }
 
@@ -245,7 +262,9 @@ impl Checkout {
         let base = self
             .find_branch_commit(target)
             .and_then(|base| self.git(&["merge-base", &base, "HEAD"]));
-        let is_new = |base: &String| self.git(&["rev-parse", "HEAD"]).as_ref() != Some(base);
+        let is_new = |base: &String| {
+            self.git(&["rev-parse", "--verify", "-q", "HEAD"]).as_ref() != Some(base)
+        };
         match kind {
             TriggerKind::PullRequest => base,
             TriggerKind::Push => {

@@ -10,20 +10,19 @@ use tenon_tekton::codes::DECODE_DUPLICATE;
 use tenon_tekton::load::{Diagnostic, Document, Severity, Source};
 use tenon_tekton::object::Object;
 
-use super::checkout::Checkout;
+use super::checkout::LazyCheckout;
 use super::project_git::ProjectGit;
-use crate::input::ResolvedPath;
 
 /// Reports the problems that fail a commit as errors, and warns about path filters that match no
 /// file. Only files in `.tekton/` count, and only if events start one of their runs.
-pub fn check_as_commit(sources: &[Source], input: &mut LoadedDocuments) {
+pub fn check_as_commit(checkout: &LazyCheckout, input: &mut LoadedDocuments) {
     let LoadedDocuments { bundle, diagnostics } = input;
     let has_trigger = |run: &&Document| is_run(run) && waits_for(annotations(run)).is_some();
     let mut triggered: Vec<&Document> = bundle.documents.iter().filter(has_trigger).collect();
     if triggered.is_empty() {
         return;
     }
-    let checkout = Checkout::containing(sources);
+    let checkout = checkout.open();
     let is_read = |source: &Source| {
         let path = checkout.path_in_repository(&source.name);
         let extension = Path::new(&path).extension().unwrap_or_default();
@@ -50,7 +49,7 @@ pub fn check_as_commit(sources: &[Source], input: &mut LoadedDocuments) {
         }
     }
     if !triggered.is_empty() {
-        diagnostics.extend(find_unmatched_patterns(&triggered, &checkout.root));
+        diagnostics.extend(find_unmatched_patterns(&triggered, &checkout.repository));
     }
 }
 
@@ -61,8 +60,8 @@ fn find_duplicated_run<'a>(found: &Diagnostic, documents: &'a [Document]) -> Opt
     runs.find(|run| run.source == first.source && run.locate("metadata.name") == first.span)
 }
 
-fn find_unmatched_patterns(runs: &[&Document], root: &Path) -> Vec<Diagnostic> {
-    let Some(list) = list_paths(root) else { return Vec::new() };
+fn find_unmatched_patterns(runs: &[&Document], git: &ProjectGit) -> Vec<Diagnostic> {
+    let Some(list) = git.list_paths() else { return Vec::new() };
     let paths: Vec<&str> = list.split('\0').filter(|path| !path.is_empty()).collect();
     let mut check = PatternCheck::new(&paths);
     let mut warnings = Vec::new();
@@ -71,21 +70,4 @@ fn find_unmatched_patterns(runs: &[&Document], root: &Path) -> Vec<Diagnostic> {
         warnings.extend(unmatched.iter().map(|found| found.locate(run, Severity::Warning)));
     }
     warnings
-}
-
-/// Returns the paths in the latest commit and those that the next one can add, separated by NUL
-/// characters. Returns `None` outside of a repository, or if Git cannot list them.
-pub(super) fn list_paths(root: &Path) -> Option<String> {
-    let git = ProjectGit::open(root);
-    let root = ResolvedPath::pinned(root).real;
-    let root = root.to_str()?;
-    // Git runs without the index, so all files that it does not ignore count as "others".
-    let others = ["ls-files", "-z", "--others", "--exclude-standard"];
-    let mut paths =
-        git.read_history(&[&["-C", root, "--work-tree", root], &others[..]].concat())?;
-    if git.read_history(&["rev-parse", "--verify", "-q", "HEAD"]).is_some() {
-        paths +=
-            &git.read_history(&["ls-tree", "-r", "-z", "--name-only", "--full-tree", "HEAD"])?;
-    }
-    Some(paths)
 }

@@ -20,10 +20,12 @@ mod project_git;
 mod select_runs;
 mod undecided_runs;
 
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use std::path::Path;
 
 use assumed_payload::UNKNOWN_NUMBER;
+pub use checkout::LazyCheckout;
 use checkout::{Checkout, PULL_REQUEST_NUMBER};
 pub use checkout_changes::{ChangedFile, CheckoutChanges, FileMode, merge_versions};
 pub use commit_checks::check_as_commit;
@@ -264,20 +266,20 @@ fn require_one_run(different: ConflictingObjects) -> Failure {
 
 /// Fills in the known placeholders, such as `{{ revision }}`, in files that will be displayed or
 /// validated but not run.
-pub fn fill_placeholders(sources: Vec<Source>) -> Vec<Source> {
+pub fn fill_placeholders(sources: Vec<Source>, checkout: &LazyCheckout) -> Vec<Source> {
     if !is_for_pipelines_as_code(&sources) {
         return sources;
     }
-    let checkout = Checkout::containing(&sources);
-    checkout.warn_if_unreadable();
-    let filler = display_filler(&checkout);
-    sources.iter().map(|source| filler.fill(source)).collect()
+    checkout.open().warn_if_unreadable();
+    let fill = fill_for_display(checkout.open());
+    sources.iter().map(fill).collect()
 }
 
 /// Validates pipeline files, including the Tasks and Pipelines referenced in their annotations. A
 /// missing reference is only a warning, because it may exist where the files will run.
 pub fn check_files(
     sources: Vec<Source>,
+    checkout: &LazyCheckout,
     flags: &FeatureFlags,
     resolvers: &ResolverArgs,
     state_dir: &Path,
@@ -292,10 +294,10 @@ pub fn check_files(
     if !has_annotations && !resolvers.fetch_tasks {
         return Ok(input);
     }
-    let checkout = Checkout::containing(&sources);
-    let filler = display_filler(&checkout);
+    let checkout = checkout.open();
+    let fill = fill_for_display(checkout);
     let here = LocalLibrary { resolvers, state_dir, root: &checkout.root, read_bytes: 0.into() };
-    let finder = AnnotationResolver { flags, library: &here, fill: &|source| filler.fill(source) };
+    let finder = AnnotationResolver { flags, library: &here, fill: &fill };
     let mut found = finder.find(&input.bundle)?;
     let missing = std::mem::take(&mut found.missing);
     let mut beside = found.beside(&input.bundle);
@@ -309,6 +311,12 @@ pub fn check_files(
     let warning = |found| Diagnostic { severity: Severity::Warning, ..found };
     input.diagnostics.extend(missing.into_iter().map(warning));
     Ok(input)
+}
+
+/// Returns a function that fills in a file's placeholders. It only reads the history if there are any.
+fn fill_for_display(checkout: &Checkout) -> impl Fn(&Source) -> Source {
+    let filler = LazyCell::new(|| display_filler(checkout));
+    move |source| if source.text.contains("{{") { filler.fill(source) } else { source.clone() }
 }
 
 /// Creates the placeholder filler for files that are only displayed or validated. The triggering

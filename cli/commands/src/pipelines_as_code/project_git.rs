@@ -2,10 +2,12 @@
 //!
 //! Git only sees the original `.git` in commands that print a path or a setting of the user.
 
+use std::collections::HashMap;
 use std::ffi::OsString;
 use std::io;
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
 
 use tenon_worktree::GitDirectories;
 
@@ -19,6 +21,8 @@ pub struct ProjectGit {
     root: PathBuf,
     /// `None` if the project is no repository, or if Git refuses to read it.
     copy: Option<io::Result<GitCopy>>,
+    /// The output of earlier commands by their arguments. It stays valid, because the copy never changes.
+    answers: Mutex<HashMap<Vec<String>, Option<String>>>,
 }
 
 impl ProjectGit {
@@ -27,19 +31,38 @@ impl ProjectGit {
     pub fn open(root: &Path) -> ProjectGit {
         let root = ResolvedPath::pinned(root).real;
         let copy = find_directories(&root).map(|original| GitCopy::new(&original));
-        ProjectGit { root, copy }
+        ProjectGit { root, copy, answers: Mutex::default() }
     }
 
     /// Returns the output of a command that reads commits or references, or `None` if it fails.
     pub fn read_history(&self, args: &[&str]) -> Option<String> {
-        self.copy.as_ref()?.as_ref().ok()?.read(args)
+        let copy = self.copy.as_ref()?.as_ref().ok()?;
+        self.remember(args, || copy.read(args))
+    }
+
+    fn remember(&self, args: &[&str], read: impl FnOnce() -> Option<String>) -> Option<String> {
+        let mut answers = self.answers.lock().unwrap_or_else(PoisonError::into_inner);
+        answers.entry(args.iter().map(|&arg| arg.to_owned()).collect()).or_insert_with(read).clone()
+    }
+
+    /// Returns the paths in the latest commit and those that the next one can add, separated by NUL
+    /// characters. Returns `None` outside of a repository, or if Git cannot list them.
+    pub fn list_paths(&self) -> Option<String> {
+        let (copy, root) = (self.copy.as_ref()?.as_ref().ok()?, self.root.to_str()?);
+        // Git runs without the index, so all files that it does not ignore count as "others".
+        let others = ["ls-files", "-z", "--others", "--exclude-standard"];
+        let mut paths = copy.read(&[&["-C", root, "--work-tree", root], &others[..]].concat())?;
+        if self.read_history(&["rev-parse", "--verify", "-q", "HEAD"]).is_some() {
+            paths += &copy.read(&["ls-tree", "-r", "-z", "--name-only", "--full-tree", "HEAD"])?;
+        }
+        Some(paths)
     }
 
     /// Returns a setting of the repository, or else of the user.
     pub fn setting(&self, key: &str) -> Option<String> {
         // The user's configuration can depend on the path of the repository.
         let args = ["config", "--global", "--includes", "--get", key];
-        let of_user = || read_text(git_command(&self.root, &args));
+        let of_user = || self.remember(&args, || read_text(git_command(&self.root, &args)));
         let of_repository = self.read_history(&["config", "--local", "--get", key]);
         of_repository.or_else(of_user).filter(|it| !it.is_empty())
     }
@@ -49,7 +72,8 @@ impl ProjectGit {
     }
 
     pub fn remote_url(&self, name: &str) -> Option<String> {
-        self.read_history(&["remote", "get-url", "--", name])
+        let exists = self.remote_names().iter().any(|known| known == name);
+        exists.then(|| self.read_history(&["remote", "get-url", "--", name]))?
     }
 
     /// Explains why the history of an existing repository cannot be read, and what to do.

@@ -15,7 +15,7 @@ use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::load::{Diagnostic, Document, LoadResult, Severity, Source, load};
 
 use super::checkout::UnknownProperties;
-use super::commit_checks::list_paths;
+use super::project_git::ProjectGit;
 use super::{Checkout, undecided_runs};
 use crate::args::{EventChoice, RunArgs};
 use crate::exit::{Exit, Failure};
@@ -73,7 +73,7 @@ pub fn select_runs(
             let unknown = || checkout.unknown_properties(event.kind, args.event.branch.as_deref());
             let to_path = |file: &str| checkout.path_in_repository(file);
             let definitions = ChangedDefinitions::find(&loaded.bundle.documents, event, &to_path);
-            find_by_event(&runs, event, &definitions, &checkout.root, &unknown, &loaded)?
+            find_by_event(&runs, event, &definitions, &checkout.repository, &unknown, &loaded)?
         }
         _ => {
             let waiting: Vec<&Document> =
@@ -171,7 +171,7 @@ fn find_by_event<'d>(
     runs: &[&'d Document],
     event: &TriggerEvent,
     definitions: &ChangedDefinitions<'_>,
-    root: &Path,
+    git: &ProjectGit,
     unknown: &dyn Fn() -> UnknownProperties,
     loaded: &LoadResult,
 ) -> Result<Vec<&'d Document>, Failure> {
@@ -195,7 +195,7 @@ fn find_by_event<'d>(
             }
         }
     }
-    let unfiltered = find_unfiltered_runs(&others, event, root);
+    let unfiltered = find_unfiltered_runs(&others, event, git);
     others.retain(|(run, _)| !unfiltered.iter().any(|other| std::ptr::eq(*other, *run)));
     meant.extend(unfiltered);
     let waiting: Vec<&Document> = others.iter().map(|(run, _)| *run).collect();
@@ -236,7 +236,7 @@ fn find_by_event<'d>(
 fn find_unfiltered_runs<'d>(
     waiting: &[(&'d Document, String)],
     event: &TriggerEvent,
-    root: &Path,
+    git: &ProjectGit,
 ) -> Vec<&'d Document> {
     let is_filtered = |run: &&Document| {
         has_path_filters(annotations(run))
@@ -244,7 +244,7 @@ fn find_unfiltered_runs<'d>(
     };
     let mut runs: Vec<&Document> =
         waiting.iter().map(|(run, _)| *run).filter(is_filtered).collect();
-    let Some(list) = runs.first().and_then(|_| list_paths(root)) else { return Vec::new() };
+    let Some(list) = runs.first().and_then(|_| git.list_paths()) else { return Vec::new() };
     let paths: Vec<&str> = list.split_terminator('\0').collect();
     let mut check = PatternCheck::new(&paths);
     runs.retain(|run| {
