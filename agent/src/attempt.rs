@@ -2,6 +2,7 @@
 //! runs, and ends with exactly one final report.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -44,7 +45,6 @@ pub(crate) async fn run(
             cancel.lease.wait().await;
         })
     };
-    let mut used = ClaimsInUse::default();
     let outcome = if wait_for_slot().await.is_none() {
         ended::Outcome::Stopped(Stopped {})
     } else {
@@ -59,24 +59,48 @@ pub(crate) async fn run(
             })),
         };
         match ready {
-            Ok(ready) => {
-                used = ready;
+            Ok(used) => {
                 // The attempt may have given up its slot during a restore. The backend notices a stop.
                 wait_for_slot().await;
                 crate::local_claims::prepare(backend, task, sink).await;
                 if let Some(caches) = &sink.caches {
                     caches.check_backend(sink).await;
                 }
-                backend.run_task(task, sink, cancel).await
+                let running = backend.run_task(task, sink, cancel);
+                return end(backend, workspaces, used, running, sink, cancel).await;
             }
             Err(outcome) => outcome,
         }
     };
-    end(backend, workspaces, used, outcome, sink, cancel).await;
+    end(backend, workspaces, ClaimsInUse::default(), async { outcome }, sink, cancel).await;
 }
 
-/// Saves the workspaces of an attempt, reports its end, and removes its files.
+/// Waits for the outcome of an attempt, reports its end, and removes its files.
 async fn end(
+    backend: &dyn Backend,
+    workspaces: &Workspaces,
+    used: ClaimsInUse,
+    running: impl Future<Output = ended::Outcome>,
+    sink: &AttemptSink,
+    cancel: &Cancel,
+) {
+    let mut running = pin!(running);
+    tokio::select! {
+        outcome = &mut running => report_end(backend, workspaces, used, outcome, sink, cancel).await,
+        outcome = sink.early_outcome.wait() => {
+            let reported = async {
+                report_end(backend, workspaces, used, outcome.clone(), sink, cancel).await;
+                sink.slot.release();
+            };
+            tokio::join!(running, reported);
+        }
+    }
+    backend.forget(&sink.attempt).await;
+    workspaces.forget(&sink.attempt);
+}
+
+/// Saves the workspaces of an attempt, and reports its end.
+async fn report_end(
     backend: &dyn Backend,
     workspaces: &Workspaces,
     mut used: ClaimsInUse,
@@ -100,9 +124,6 @@ async fn end(
         // The main loop runs longer than the attempts, so the channel is open.
         let _ = sink.reports.send(AttemptMessage::Save(Box::new(saves))).await;
     }
-    drop(used);
-    backend.forget(&sink.attempt).await;
-    workspaces.forget(&sink.attempt);
 }
 
 /// Continues an attempt after a restart of the agent, until the attempt has ended.
@@ -127,12 +148,14 @@ pub(crate) async fn adopt(
             "cannot resume the frozen steps of an attempt"
         );
     }
-    let outcome = match outcome {
-        // The steps had already ended. Only the workspaces must still be saved.
-        Some(outcome) => outcome,
-        None => backend.adopt(&sink.attempt, marks, sink, cancel).await,
+    let running = async {
+        match outcome {
+            // The steps had already ended. Only the workspaces must still be saved.
+            Some(outcome) => outcome,
+            None => backend.adopt(&sink.attempt, marks, sink, cancel).await,
+        }
     };
-    end(backend, workspaces, used, outcome, sink, cancel).await;
+    end(backend, workspaces, used, running, sink, cancel).await;
 }
 
 /// Kills an attempt after the grace period, unless it was already killed.

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use futures_util::future::BoxFuture;
 use tenon_blobs::ChunkStore;
-use tenon_proto::agent::v1::{AttemptId, Ended, InputsUse, Progress, Warning, report};
+use tenon_proto::agent::v1::{AttemptId, Ended, InputsUse, Progress, Warning, ended, report};
 use tenon_task::CredentialSources;
 use tenon_task::backend::Sink;
 use tenon_task::clock::now_ms;
@@ -15,7 +15,7 @@ use tenon_task::record::{AttemptMasker, PendingMark};
 use tenon_task::running_attempt::DirectoryCaches;
 use tenon_task::step_spans::SpanForwarder;
 use tenon_task::transfers::Patience;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{SetOnce, mpsc, oneshot};
 
 use crate::AgentOptions;
 use crate::cluster_files::ClusterStore;
@@ -56,6 +56,8 @@ pub(crate) struct AttemptSink {
     /// The chunk store of the cluster. It is set when the attempt starts or is resumed.
     pub(crate) chunk_store: OnceLock<Option<ClusterStore>>,
     pub(crate) caches: Option<AttemptCaches>,
+    /// The outcome of an attempt that has ended before its sidecars.
+    pub(crate) early_outcome: SetOnce<ended::Outcome>,
     /// The value of `Ended.inputs`.
     inputs_use: Mutex<Option<InputsUse>>,
     credentials: CredentialSources,
@@ -77,6 +79,7 @@ impl AttemptSink {
             slot: Slot::default(),
             chunk_store,
             caches: None,
+            early_outcome: SetOnce::new(),
             inputs_use,
             credentials,
             span_forwarder,
@@ -166,6 +169,15 @@ impl Sink for AttemptSink {
             // The main loop runs longer than the attempts, so the channel is open.
             let _ = self.reports.send(AttemptMessage::Report(Box::new(reported))).await;
         })
+    }
+
+    fn can_end_early(&self) -> bool {
+        true
+    }
+
+    fn end_early(&self, outcome: ended::Outcome) {
+        // Each attempt ends only once.
+        let _ = self.early_outcome.set(outcome);
     }
 
     fn set_inputs_use(&self, inputs_use: InputsUse) {

@@ -37,6 +37,11 @@ impl Slot {
         self.state().permit = slots.clone().try_acquire_owned().ok();
     }
 
+    /// Lets another attempt use the slot, because this one has ended.
+    pub fn release(&self) {
+        *self.state() = State::default();
+    }
+
     /// Lets another attempt use the slot, and tells the leader.
     pub fn release_for_store(&self) {
         let mut state = self.state();

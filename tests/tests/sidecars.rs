@@ -100,3 +100,31 @@ spec:
 ";
     Tenon::docker().run(yaml, &[]).expect(0);
 }
+
+#[test]
+fn the_next_task_starts_while_a_sidecar_shuts_down() {
+    let yaml = r#"
+apiVersion: tekton.dev/v1
+kind: PipelineRun
+metadata: {name: slow}
+spec:
+  pipelineSpec:
+    tasks:
+    - name: test
+      taskSpec:
+        steps: [{name: s, image: busybox, script: "true"}]
+        sidecars:
+        - name: database
+          image: busybox
+          script: trap 'sleep 8; echo too late; exit 3' TERM; touch /tmp/up; while :; do sleep 0.1; done
+          readinessProbe: {exec: {command: [test, -e, /tmp/up]}, periodSeconds: 1}
+    - {name: next, runAfter: [test], taskSpec: {steps: [{name: s, image: busybox, script: echo next}]}}
+"#;
+    for tenon in [Tenon::docker(), Tenon::containers()] {
+        let said = tenon.run(yaml, &["-o", "json"]).expect(0);
+        let events = said.events();
+        let end = events.iter().find(|event| event["kind"] == "sidecar-end").unwrap();
+        assert_eq!(end["exitCode"], 0, "{end}");
+        assert_eq!(said.log(), ["next"]);
+    }
+}

@@ -58,7 +58,8 @@ pub trait Backend: Send + Sync {
     /// more.
     ///
     /// The agent reports `Started` before this call and `Ended` after it. The backend reports all
-    /// events in between. `cancel` requests SIGTERM, then SIGKILL after the grace period.
+    /// events in between, and can bring `Ended` forward with [`Sink::end_early`]. `cancel` requests
+    /// SIGTERM, then SIGKILL after the grace period.
     ///
     /// The attempt's directory is kept until [`Backend::forget`], as evidence that the attempt was
     /// started here.

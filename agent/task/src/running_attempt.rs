@@ -3,6 +3,7 @@
 use std::sync::{Arc, OnceLock};
 
 use futures_util::future::BoxFuture;
+use tenon_proto::agent::v1::ended::Outcome;
 use tenon_proto::agent::v1::{AttemptId, TaskInvocation, report};
 use tenon_tekton::pod::Pod;
 
@@ -33,6 +34,8 @@ pub struct Attempt<'a> {
     pub failed: OnceLock<(usize, i32)>,
     /// The name of the first step whose failure was ignored because of `onError: continue`.
     pub ignored_failure: OnceLock<String>,
+    /// The outcome that was passed to [`Sink::end_early`].
+    pub early_outcome: OnceLock<Outcome>,
     /// The images that the attempt has chosen so far. Clones of the attempt share them.
     pub images: ResolvedImages,
 }
@@ -47,7 +50,7 @@ impl<'a> Attempt<'a> {
         sink: &'a dyn Sink,
         cancel: &'a Cancel,
     ) -> Attempt<'a> {
-        let (failed, ignored_failure, images) = Default::default();
+        let (failed, ignored_failure, early_outcome, images) = Default::default();
         Attempt {
             options,
             id,
@@ -58,6 +61,7 @@ impl<'a> Attempt<'a> {
             adopted: false,
             failed,
             ignored_failure,
+            early_outcome,
             images,
         }
     }
@@ -100,6 +104,12 @@ pub trait Sink: Send + Sync {
     }
     /// Lets another attempt use the slot of this one, which only waits for the store.
     fn release_slot(&self) {}
+    /// Returns whether [`Sink::end_early`] has an effect.
+    fn can_end_early(&self) -> bool {
+        false
+    }
+    /// Ends the attempt before the backend has returned, because only sidecars are left to stop.
+    fn end_early(&self, _outcome: Outcome) {}
     /// Sets what the report `Ended` says about the declared inputs. The last call counts.
     fn set_inputs_use(&self, _inputs_use: tenon_proto::agent::v1::InputsUse) {}
     /// Returns the cached directories of the attempt, or `None` if it cannot have any.

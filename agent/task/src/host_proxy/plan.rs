@@ -24,7 +24,7 @@ const HARMLESS_CAPABILITIES: [&str; 6] =
 /// The network of a task that has only a loopback interface and the agent's proxy.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct LimitedNetwork {
-    pub(super) limits: HostLimits,
+    pub(crate) limits: HostLimits,
     /// Whether only the sidecars get the proxy.
     pub(super) is_hermetic: bool,
 }

@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use super::full_disk::{DiskAtStart, FullDisk};
 use super::shared_containers::backend_indexes;
+use super::slow_sidecars::SIDECAR_WAIT;
 use super::{ContainerEvent, Containers, Signal};
 use crate::failure::Failure;
 use crate::pod::{ContainerPlan, PodPlan, PodRefusal};
@@ -43,7 +44,16 @@ pub(super) async fn run_containers<C: Containers>(
     started: Vec<bool>,
 ) -> Result<(), Failure> {
     let mut drive = ContainerLoop::new(containers, plan, masker, marks, &started)?;
-    match drive.run().await {
+    let ran = match drive.run(plan).await {
+        Ok(()) if drive.has_left_sidecars => {
+            let ended = super::end_early(containers, plan, drive.masker.clone());
+            // After an error, the backend kills the sidecars when it removes the containers.
+            let _ = tokio::join!(ended, drive.wait_for_sidecars());
+            return Ok(());
+        }
+        ran => ran,
+    };
+    match ran {
         Ok(()) if drive.stopping => Err(Failure::Stopped),
         Ok(()) => Ok(()),
         Err(failure) => {
@@ -103,6 +113,8 @@ pub(super) struct ContainerLoop<'a, C> {
     /// the first deadline, running sidecars are killed. At the second, the agent stops waiting for
     /// them.
     pub sidecars_until: Option<Instant>,
+    /// Whether the end of all sidecars is reported, although some are still shutting down.
+    pub has_left_sidecars: bool,
     /// The time at which the latest step has ended, by the clock of the containers.
     pub last_step_end_ms: Option<i64>,
     pub disk_at_start: DiskAtStart,
@@ -121,6 +133,8 @@ enum FinishedWork {
     /// The attempt must end, because its files have exceeded a limit.
     Evicted(PodRefusal),
     DiskFull(FullDisk),
+    /// [`SIDECAR_WAIT`] has passed since the last step.
+    Waited,
 }
 
 impl<'a, C: Containers> ContainerLoop<'a, C> {
@@ -196,13 +210,14 @@ impl<'a, C: Containers> ContainerLoop<'a, C> {
             stopping: false,
             killing: false,
             sidecars_until: None,
+            has_left_sidecars: false,
             last_step_end_ms: None,
             disk_at_start,
             full_disk: None,
         })
     }
 
-    async fn run(&mut self) -> Result<(), Failure> {
+    async fn run(&mut self, plan: &PodPlan) -> Result<(), Failure> {
         // Complete the work that an earlier process may have interrupted.
         for index in self.steps..self.containers.len() {
             let container = &self.containers[index];
@@ -217,11 +232,25 @@ impl<'a, C: Containers> ContainerLoop<'a, C> {
             self.next().await?;
         }
         self.end_sidecars();
-        while !self.running(self.sidecars()).is_empty() {
-            let given_up = self.sidecars_until.is_none_or(|until| Instant::now() >= until);
-            if self.killing && given_up {
+        let patience = Instant::now() + SIDECAR_WAIT;
+        self.work.push(tokio::time::sleep_until(patience).map(|()| FinishedWork::Waited).boxed());
+        while self.has_sidecars_to_wait_for() {
+            if Instant::now() >= patience && self.can_leave_sidecars(plan) {
+                self.leave_sidecars().await;
                 break;
             }
+            self.next().await?;
+        }
+        Ok(())
+    }
+
+    fn has_sidecars_to_wait_for(&self) -> bool {
+        let given_up = self.sidecars_until.is_none_or(|until| Instant::now() >= until);
+        !(self.running(self.sidecars()).is_empty() || self.killing && given_up)
+    }
+
+    async fn wait_for_sidecars(&mut self) -> Result<(), Failure> {
+        while self.has_sidecars_to_wait_for() {
             self.next().await?;
         }
         Ok(())
@@ -351,6 +380,7 @@ impl<'a, C: Containers> ContainerLoop<'a, C> {
                 self.send_signals(members).await;
             }
             FinishedWork::Ready(index) => self.mark_ready(index)?,
+            FinishedWork::Waited => {}
             FinishedWork::DiskFull(full) => self.full_disk = Some(full),
             FinishedWork::Evicted(refusal) => return Err(refusal.into()),
             FinishedWork::ToEnd(index) => {

@@ -13,6 +13,7 @@ pub mod images;
 mod results;
 mod shared_containers;
 mod shell;
+mod slow_sidecars;
 mod unexpected_exit;
 
 use std::collections::BTreeMap;
@@ -290,8 +291,12 @@ async fn find_and_run<C: Containers>(
 async fn end<C: Containers>(
     mut containers: C,
     plan: &PodPlan,
-    mut ran: Result<(), Failure>,
+    ran: Result<(), Failure>,
 ) -> Outcome {
+    if let Some(outcome) = containers.attempt().early_outcome.get().cloned() {
+        containers.end(&backend_plan(plan), &Err(Failure::Stopped)).await;
+        return outcome;
+    }
     let has_artifacts = matches!(ran, Ok(()) | Err(Failure::Stopped));
     let (reports, saved) = if matches!(ran, Err(Failure::Known)) {
         // No step has run, and the cached result has its own reports.
@@ -299,15 +304,10 @@ async fn end<C: Containers>(
     } else {
         report_files(&containers, plan, has_artifacts).await
     };
-    ran = ran.and(saved);
+    let ran = ran.and(saved);
     let kept = containers.end(&backend_plan(plan), &ran).await;
-    let applied = inputs::after_steps(&containers, plan, ran.is_ok(), reports).await;
-    ran = ran.and(applied);
+    let outcome = conclude(&containers, plan, ran, reports).await;
     let Attempt { options, id, dir, sink, .. } = containers.attempt();
-    if let Some(caches) = sink.directory_caches() {
-        let finished = caches.finish(containers.attempt(), plan, ran.is_ok()).await;
-        ran = ran.and(finished);
-    }
     if options.keep {
         for tree in [dir.private(), dir.root()] {
             disown_directory(tree);
@@ -318,9 +318,36 @@ async fn end<C: Containers>(
         tracing::info!("{kept}");
         sink.note(&kept).await;
     }
+    outcome
+}
+
+/// Gives the agent the outcome of an attempt whose sidecars are still shutting down.
+async fn end_early<C: Containers>(containers: &C, plan: &PodPlan, masker: AttemptMasker) {
+    let mut plan = plan.clone();
+    plan.secrets.extend(masker.late_values());
+    let (reports, saved) = report_files(containers, &plan, true).await;
+    let outcome = conclude(containers, &plan, saved, reports).await;
+    let attempt = containers.attempt();
+    attempt.sink.end_early(attempt.early_outcome.get_or_init(|| outcome).clone());
+}
+
+/// Applies and saves the changes of the steps, which no longer run, and returns the attempt's outcome.
+async fn conclude<C: Containers>(
+    containers: &C,
+    plan: &PodPlan,
+    mut ran: Result<(), Failure>,
+    reports: inputs::Reports,
+) -> Outcome {
+    let attempt = containers.attempt();
+    let applied = inputs::after_steps(containers, plan, ran.is_ok(), reports).await;
+    ran = ran.and(applied);
+    if let Some(caches) = attempt.sink.directory_caches() {
+        let finished = caches.finish(attempt, plan, ran.is_ok()).await;
+        ran = ran.and(finished);
+    }
     match ran {
         Ok(()) => Outcome::Ran(Ran {}),
-        Err(failure) => containers.explain_failure(failure).into_outcome(&options.data_dir),
+        Err(failure) => containers.explain_failure(failure).into_outcome(&attempt.options.data_dir),
     }
 }
 

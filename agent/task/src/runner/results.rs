@@ -20,6 +20,13 @@ fn is_death_by_signal(ended: &Ended) -> bool {
 impl<C: Containers> ContainerLoop<'_, C> {
     pub(super) async fn report_event(&mut self, event: RecordEvent) -> Result<(), Failure> {
         match event {
+            RecordEvent::Ended { index, .. } | RecordEvent::Died { index, .. }
+                if self.has_left_sidecars =>
+            {
+                self.containers[index].end_reported = true;
+                Ok(())
+            }
+            _ if self.has_left_sidecars => Ok(()),
             RecordEvent::Started { index, time_ms, marked } => {
                 self.report_start(index, time_ms, marked).await
             }
