@@ -16,8 +16,10 @@ use crate::agent_options::AgentOptions;
 use crate::cluster_files;
 use crate::codes;
 use crate::departure::{DepartureOptions, prepare_exit, watch_for_interruption};
+use crate::free_space::SpaceKeeper;
 use crate::guard::{Guard, GuardOptions, OnExpiry};
 use crate::main_loop::{Leaving, MainLoop, Session};
+use crate::own_thread::on_own_thread;
 use crate::readiness::Readiness;
 use crate::serve_options::ServeOptions;
 use crate::session::{ConnectionChange, SessionError, run_sessions};
@@ -158,6 +160,16 @@ impl Agent {
         let (interruption, mut watcher) = (CancellationToken::new(), JoinSet::new());
         if let Some(command) = self.departure.interruption_command.clone() {
             watcher.spawn(watch_for_interruption(command, interruption.clone()));
+        }
+        if let Some(data_dir) = self.backend.data_dir() {
+            let keeper = SpaceKeeper {
+                agent: agent.name.clone(),
+                data_dir: data_dir.to_owned(),
+                options: options.clone(),
+                backend: self.backend.clone(),
+                workspaces: workspaces.clone(),
+            };
+            watcher.spawn(on_own_thread(keeper.run()));
         }
         let (leaving, drained) = Leaving::new(self.departure, interruption);
         let request = PrepareExitRequest {

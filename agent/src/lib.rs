@@ -26,6 +26,7 @@ pub mod directory_caches;
 #[allow(clippy::disallowed_methods, reason = "only examines files of the machine")]
 pub mod doctor;
 mod ended_attempts;
+mod free_space;
 pub mod guard;
 pub mod local_claims;
 mod main_loop;

@@ -23,6 +23,7 @@ pub mod event;
 mod event_buffer;
 mod event_context;
 pub mod event_schema;
+pub mod eviction;
 pub mod explain;
 pub mod failed_start;
 mod groups;

@@ -1,5 +1,6 @@
 //! Tests of shared claims, which outlive runs.
 
+mod eviction;
 mod lost;
 mod missing;
 

@@ -360,7 +360,7 @@ async fn blocking<T: Send + 'static>(
 }
 
 /// Removes a directory, even if steps have created files in it as other users.
-async fn remove(backend: &dyn Backend, directory: &Path) -> std::io::Result<()> {
+pub(crate) async fn remove(backend: &dyn Backend, directory: &Path) -> std::io::Result<()> {
     match (remove_tree_async(directory).await, backend.cache_support()) {
         (Err(_), Some(support)) => support.remove_tree(directory).await,
         (removed, _) => removed,

@@ -42,12 +42,11 @@ impl Downloads {
         }
     }
 
-    /// Deletes the chunks that were not used recently, or all of them if the disk lacks space. Blocks
-    /// the thread.
+    /// Deletes the chunks that were not used recently, or all of them. Blocks the thread.
     #[expect(clippy::disallowed_methods, reason = "a directory of the agent")]
-    pub fn evict(&self) -> Result<()> {
+    pub fn evict(&self, deletes_all: bool) -> Result<()> {
         let Some(store) = self.dir.exists().then(|| self.store()).flatten() else { return Ok(()) };
-        let retention = if store.free()? < self.min_free_bytes {
+        let retention = if deletes_all {
             Duration::ZERO
         } else if store.size().bytes >= MAX_BYTES {
             RETENTION_IF_FULL

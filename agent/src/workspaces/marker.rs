@@ -9,6 +9,7 @@
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
 
 use tenon_proto::agent::v1::ClaimUse;
 use tenon_proto::agent::v1::claim_use::From;
@@ -59,6 +60,24 @@ impl Marker {
     /// files must already be synced to disk.
     pub fn write(&self, dir: &Path) -> io::Result<()> {
         write_durably(&beside(dir, "home"), format!("{} {}\n", self.home, self.boot).as_bytes())
+    }
+
+    /// Records that an attempt has just used `dir`.
+    pub fn touch(dir: &Path) {
+        // Without the new time, the directory is only evicted earlier.
+        let _ = File::open(beside(dir, "home")).and_then(|it| it.set_modified(SystemTime::now()));
+    }
+
+    /// Returns the time since an attempt has used `dir`. It is the maximum if none can use it.
+    pub fn unused_for(dir: &Path) -> Duration {
+        let used = fs::metadata(beside(dir, "home")).and_then(|found| found.modified());
+        used.map_or(Duration::MAX, |used| used.elapsed().unwrap_or_default())
+    }
+
+    /// Removes the marker and the index of a directory that is about to be deleted.
+    pub fn discard(dir: &Path) -> io::Result<()> {
+        let _ = fs::remove_file(index(dir));
+        Marker::remove(dir)
     }
 
     /// Removes the marker of a claim's directory, so that no attempt uses the content of the

@@ -8,6 +8,7 @@
 //! The coordinator decides whether a directory is the home of its claim, or only a copy.
 
 mod downloads;
+mod eviction;
 mod marker;
 mod notes;
 mod owners;
@@ -18,6 +19,7 @@ mod writers;
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use tenon_blobs::{ChunkStore, Error, SnapshotId, is_unfinished};
@@ -59,6 +61,8 @@ struct ClaimStore {
     /// `None` in a local run, whose store is on this machine and only contains separate workspaces.
     downloads: Option<Arc<Downloads>>,
     locks: Mutex<HashMap<PathBuf, DirectoryLocks>>,
+    /// Set by a restore that has found the disk full.
+    lacks_space: Arc<AtomicBool>,
 }
 
 /// The locks that protect the directory of one persistent workspace.
@@ -70,6 +74,8 @@ struct DirectoryLocks {
     /// Locked while the files of the claim are saved, so that saves are reported in the order in
     /// which they started.
     saved: Arc<tokio::sync::Mutex<()>>,
+    /// The number of attempts that have locked the directory since these locks were created.
+    uses: Arc<AtomicU64>,
 }
 
 /// A guard for the workspaces that a task attempt uses. Their files cannot be replaced by another
@@ -136,16 +142,32 @@ impl Workspaces {
         downloads: Option<Arc<Downloads>>,
     ) -> Workspaces {
         let runs = data_dir.join("runs");
-        let store = ClaimStore { runs, notes, chunks, downloads, locks: Mutex::default() };
+        let (locks, lacks_space) = Default::default();
+        let store = ClaimStore { runs, notes, chunks, downloads, locks, lacks_space };
         Workspaces { store: Some(Arc::new(store)) }
     }
 
     /// Deletes the downloaded chunks that are no longer worth their space.
     pub async fn evict_downloads(&self) {
+        self.sweep_downloads(false).await;
+    }
+
+    /// Deletes all downloaded chunks.
+    pub async fn clear_downloads(&self) {
+        self.sweep_downloads(true).await;
+    }
+
+    /// Returns whether a restore has found the disk full since the last call.
+    pub fn has_restore_lacked_space(&self) -> bool {
+        self.store.as_ref().is_some_and(|store| store.lacks_space.swap(false, Ordering::Relaxed))
+    }
+
+    async fn sweep_downloads(&self, deletes_all: bool) {
         let Some(downloads) = self.store.as_ref().and_then(|store| store.downloads.clone()) else {
             return;
         };
-        if let Ok(Err(error)) = tokio::task::spawn_blocking(move || downloads.evict()).await {
+        let evicted = tokio::task::spawn_blocking(move || downloads.evict(deletes_all));
+        if let Ok(Err(error)) = evicted.await {
             tracing::warn!(%error, "cannot delete downloaded files");
         }
     }
@@ -203,7 +225,9 @@ impl Workspaces {
         for claim_use in uses {
             let Ok(dir) = store.directory(&claim_use) else { continue };
             // Attempts start only after this function, so the lock is free.
-            let lock = store.uses_of(&dir).used.try_read_owned().ok();
+            let locks = store.uses_of(&dir);
+            let lock = locks.used.try_read_owned().ok();
+            locks.uses.fetch_add(1, Ordering::SeqCst);
             used.claims.push(ClaimInUse { claim_use, dir, restored: None, _use: lock });
         }
         (used, outcome)
@@ -240,6 +264,7 @@ impl Workspaces {
         }
         let mut reports = Vec::new();
         for claim in &used.claims {
+            Marker::touch(&claim.dir);
             let mut it = WorkspaceUse {
                 claim: claim.claim_use.name.clone(),
                 restored: claim.restored.clone(),
@@ -384,12 +409,14 @@ impl ClaimStore {
             _use: Some(lock),
         };
         let lock = place.used.clone().read_owned().await;
+        place.uses.fetch_add(1, Ordering::SeqCst);
         self.wait_for_removal(&claim_use.owner).await;
         if wanted.matches(&dir, claim_use) {
             return Ok(claim(None, lock));
         }
         drop(lock);
         let lock = place.used.write_owned().await;
+        place.uses.fetch_add(1, Ordering::SeqCst);
         self.wait_for_removal(&claim_use.owner).await;
         if wanted.matches(&dir, claim_use) {
             return Ok(claim(None, lock.downgrade()));

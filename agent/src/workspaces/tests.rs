@@ -115,3 +115,25 @@ async fn a_claim_that_returns_waits_for_the_removal_of_its_old_copy() {
     drop(removal);
     assert!(store.wait_for_removal("RUN").now_or_never().is_some());
 }
+
+#[tokio::test]
+async fn a_home_is_only_evicted_if_no_attempt_has_used_it_since_the_request() {
+    let root = TempDir::new().unwrap();
+    let dir = directory(&root);
+    let workspaces = Workspaces::new(root.path(), Arc::new(|_| Arc::new(EmptyChunkStore)), 0);
+    let attempt = AttemptId { run_id: "RUN".to_owned(), ..AttemptId::default() };
+    workspaces
+        .store
+        .as_ref()
+        .unwrap()
+        .notes
+        .begin(&attempt, &[told(1, From::Empty(true))])
+        .unwrap();
+    let earlier = workspaces.idle_homes().remove(0);
+    assert_eq!((&*earlier.home.owner, &*earlier.home.name), ("RUN", "pvc"));
+    let used = workspaces.recall(&attempt);
+    assert!(workspaces.idle_homes().is_empty() && earlier.lock_if_still_unused().is_none());
+    drop(used);
+    assert!(earlier.lock_if_still_unused().is_none(), "the attempt may have changed {dir:?}");
+    assert!(workspaces.idle_homes()[0].lock_if_still_unused().is_some());
+}

@@ -43,12 +43,16 @@ impl ClaimStore {
         make_dir(dir, 0o777)?;
         let patience = Patience::new(Purpose::Restore, cancel);
         let (source, to) = (self.open_transfer(&patience), dir.to_owned());
-        let chunks = source.clone();
+        let (chunks, lacks_space) = (source.clone(), self.lacks_space.clone());
         let restored = patience.retry(Some(sink), move |options| {
             let (file, options) =
                 (marker::index(&to), Options { sync: kind != Kind::Copy, ..options.clone() });
             let index = SnapshotIndex::load(&file);
-            let restored = tenon_blobs::restore(id, &to, &*chunks, index.as_ref(), &options)?;
+            let restored = tenon_blobs::restore(id, &to, &*chunks, index.as_ref(), &options);
+            if matches!(restored, Err(Error::NoSpace { .. })) {
+                lacks_space.store(true, Ordering::Relaxed);
+            }
+            let restored = restored?;
             restored.index.store(&file)?;
             if user() == 0 || kind == Kind::Copy {
                 return Ok((restored.bytes, Vec::new()));

@@ -9,6 +9,7 @@ pub mod disk;
 pub mod images;
 pub mod orphans;
 pub mod pools;
+pub mod shortage;
 
 use std::collections::BTreeSet;
 use std::time::Duration;

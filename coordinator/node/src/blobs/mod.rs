@@ -23,6 +23,7 @@ mod owners;
 mod packs;
 mod presence;
 mod receipts;
+mod restorable;
 mod store_health;
 mod stores;
 mod tickets;

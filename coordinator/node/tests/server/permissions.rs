@@ -183,6 +183,7 @@ const PERMITTED_CLIENTS: &[(&str, &str)] = &[
     ("tenon.executor.v1.Executors/Serve", "AdE"),
     ("tenon.agent.v1.Agents/Session", "a"),
     ("tenon.agent.v1.Departures/PrepareExit", "a"),
+    ("tenon.agent.v1.Evictions/FindEvictableHome", "a"),
     ("tenon.agent.v1.Shells/Serve", "a"),
     ("tenon.agent.v1.Blobs/Missing", "a"),
     ("tenon.agent.v1.Blobs/Put", "a"),

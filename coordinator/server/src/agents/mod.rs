@@ -2,5 +2,6 @@
 
 pub(crate) mod credentials;
 pub(crate) mod departures;
+pub(crate) mod evictions;
 pub(crate) mod fleet;
 pub(crate) mod shells;
