@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use tenon_blobs::{
-    AccessGrant, Ignore, LocalStore, MergedSnapshot, Options, SnapshotId, merge, restore, save,
-    save_layer,
+    AccessGrant, Filter, Ignore, LocalStore, MergedSnapshot, Options, SnapshotId, merge, restore,
+    save, save_layer,
 };
 
 use crate::common::{assert_same, list_tree, noise, write};
@@ -247,6 +247,20 @@ fn a_new_hard_link_is_no_change_of_its_source() {
     project.task(&[], "echo new >next; mv next src/version; ln src/lib lib; rm -r b");
     let script = "echo * $(cat src/version dist/src/version) $(stat -c %h src/lib src/version)";
     assert_eq!(project.read(script), "dist lib src new old 3 1");
+}
+
+#[test]
+fn paths_that_are_known_to_be_unchanged_are_not_examined_unless_they_are_linked() {
+    let mut project = Project::new("mkdir a b c; echo old | tee a/f a/gone b/f c/f; ln c/f link");
+    let only = |names: &'static [&str]| {
+        Filter::new(move |found| names.iter().any(|name| found.path.starts_with(name)))
+    };
+    project.options.filter = only(&["a"]);
+    project.task(&[], "echo new | tee a/f b/f; rm a/gone");
+    project.options.filter = only(&["link"]);
+    project.task(&[], "echo linked >link");
+    let script = "echo a/* $(cat a/f b/f c/f) $(stat -c %h c/f)";
+    assert_eq!(project.read(script), "a/f new old linked 2");
 }
 
 #[test]

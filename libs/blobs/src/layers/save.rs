@@ -17,9 +17,9 @@ use crate::inventory::DiscardingStore;
 use crate::manifest::Meta;
 use crate::restore::ESCAPED_MARKER;
 use crate::{
-    ChunkId, ChunkStore, Description, EncodedChunk, Error, Filter, MARKER, Options, Result,
-    SaveResult, SearchCost, SnapshotId, SnapshotIndex, is_marked_unfinished, is_unfinished, save,
-    sys,
+    ChunkId, ChunkStore, Description, EncodedChunk, Error, Filter, FoundEntry, MARKER, Options,
+    Result, SaveResult, SearchCost, SnapshotId, SnapshotIndex, is_marked_unfinished, is_unfinished,
+    save, sys,
 };
 
 /// The files in which package managers record the versions of dependencies.
@@ -44,8 +44,9 @@ type Changes = BTreeMap<TreePath, (Entry, Marks)>;
 /// was empty. Changes of the paths in [`Options::ignore`] are left out, and so are
 /// [`Options::grants`]. An entry of the steps with the name [`MARKER`] is renamed in the directory.
 ///
-/// `previous` is the index of the directory. In the result, only the ID, the manifest and the sizes
-/// in bytes refer to the layer. The other values describe the whole directory.
+/// `previous` is the index of the directory. [`Options::filter`] may exclude entries that the caller
+/// knows to be unchanged since `start`, so that they are not examined. In the result, only the ID, the
+/// manifest and the sizes in bytes refer to the layer. The other values describe the examined entries.
 ///
 /// # Errors
 ///
@@ -59,28 +60,36 @@ pub fn save_layer(
     options: &Options,
 ) -> Result<SaveResult> {
     let directory = &ConfinedDir::open(dir).map_err(Error::io("open", dir))?;
-    if is_unfinished(dir) && !is_marked_unfinished(dir) {
+    let has_marker = is_unfinished(dir) && !is_marked_unfinished(dir);
+    if has_marker {
         directory.rename(MARKER, ESCAPED_MARKER).map_err(Error::io("rename", &dir.join(MARKER)))?;
     }
     let Some(start) = start else {
-        let saved = save(dir, store, None, options)?;
+        let options = Options { filter: Filter::default(), ..options.clone() };
+        let saved = save(dir, store, None, &options)?;
         return check_readable(directory, &saved).map(|()| saved);
     };
+    let (links_budget, budget) = Default::default();
+    let mut old_links = find_links(TreeReader::new(start, store, &links_budget)?)?;
+    // A change through one hard link also changes the other paths of the file.
+    let may_differ = |path: &TreePath| is_included(&options.filter, path, false);
+    let filter = if has_marker || old_links.iter().flatten().any(may_differ) {
+        Filter::default()
+    } else {
+        old_links.clear();
+        options.filter.clone()
+    };
     // Hashing transfers nothing, so it must not count as progress.
-    let hashing = Options { progress: Default::default(), ..options.clone() };
+    let hashing =
+        Options { progress: Default::default(), filter: filter.clone(), ..options.clone() };
     let whole = save(dir, &DiscardingStore, previous, &hashing)?;
     check_readable(directory, &whole)?;
-    let read_both = |budget| -> Result<_> {
-        Ok((
-            TreeReader::new(start, store, budget)?,
-            TreeReader::new(whole.id, &whole.description, budget)?,
-        ))
-    };
-    let (links_budget, budget) = Default::default();
-    let relinked =
-        read_both(&links_budget).and_then(|(before, after)| find_relinked(before, after))?;
+    let new_links = find_links(TreeReader::new(whole.id, &whole.description, &links_budget)?)?;
+    let relinked = old_links.symmetric_difference(&new_links).flatten().cloned().collect();
     let comparison = Comparison { directory, start, store, relinked, options };
-    let mut changes = compare(read_both(&budget)?, &comparison)?;
+    let before = FilteredReader { reader: TreeReader::new(start, store, &budget)?, filter };
+    let after = TreeReader::new(whole.id, &whole.description, &budget)?;
+    let mut changes = compare(before, after, &comparison)?;
     store_content(dir, &mut changes, store, options)?;
     let layer = TreeWriter::write(|writer| {
         changes.into_values().try_for_each(|(mut entry, marks)| {
@@ -110,9 +119,37 @@ fn check_readable(confined: &ConfinedDir, saved: &SaveResult) -> Result<()> {
     }
 }
 
+fn is_included(filter: &Filter, path: &TreePath, is_directory: bool) -> bool {
+    *path == TreePath::default()
+        || filter.includes(&FoundEntry { path: &path.to_path(), is_directory, bytes: 0 })
+}
+
+/// Reads the entries of a snapshot that a save with the same filter would examine.
+struct FilteredReader<'a> {
+    reader: TreeReader<'a>,
+    filter: Filter,
+}
+
+impl FilteredReader<'_> {
+    fn next(&mut self) -> Result<Option<Entry>> {
+        let mut excluded: Option<TreePath> = None;
+        while let Some(entry) = self.reader.next()? {
+            if excluded.as_ref().is_some_and(|directory| directory.contains(&entry.path)) {
+                continue;
+            }
+            if is_included(&self.filter, &entry.path, entry.content.is_directory()) {
+                return Ok(Some(entry));
+            }
+            excluded = Some(entry.path);
+        }
+        Ok(None)
+    }
+}
+
 /// Returns the entries that differ, with the directories that contain them.
 fn compare(
-    (mut before, mut after): (TreeReader<'_>, TreeReader<'_>),
+    mut before: FilteredReader<'_>,
+    mut after: TreeReader<'_>,
     comparison: &Comparison<'_>,
 ) -> Result<Changes> {
     let options = comparison.options;
@@ -181,6 +218,7 @@ struct Comparison<'a> {
     directory: &'a ConfinedDir,
     start: SnapshotId,
     store: &'a dyn ChunkStore,
+    /// The paths that are hard links to other paths than before.
     relinked: HashSet<TreePath>,
     options: &'a Options,
 }
@@ -286,12 +324,6 @@ fn is_left_out(entry: &Entry, options: &Options, cost: &mut SearchCost) -> bool 
     let is_ignored =
         options.ignore.decide(&entry.path.to_path(), entry.content.is_directory(), cost);
     is_ignored == Some(true) || (matches!(entry.content, Content::Device { .. }) && !sys::is_root())
-}
-
-/// Returns the paths that are hard links to other paths than before.
-fn find_relinked(before: TreeReader<'_>, after: TreeReader<'_>) -> Result<HashSet<TreePath>> {
-    let (before, after) = (find_links(before)?, find_links(after)?);
-    Ok(before.symmetric_difference(&after).flatten().cloned().collect())
 }
 
 /// Returns the paths of each file that has several.
