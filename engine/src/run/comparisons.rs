@@ -161,7 +161,8 @@ impl Run {
         let task_run = &self.task_runs[index];
         let accesses = task_run.pod().map(|pod| self.claim_accesses(pod)).unwrap_or_default();
         let copies = task_run.attempt.claims.copies.iter();
-        let written = copies.filter(|(name, _)| accesses.get(&***name).is_some_and(|it| it.writes));
+        let written =
+            copies.filter(|(name, _)| accesses.get(name.as_str()).is_some_and(|it| it.writes));
         written.map(|(name, copy)| (name.clone(), copy.snapshot.clone())).collect()
     }
 
@@ -169,7 +170,8 @@ impl Run {
     fn can_take_changes(&self, index: usize, uses: &[WorkspaceUse]) -> bool {
         self.written_claims(index).iter().all(|(name, compared)| {
             let used = uses.iter().find(|used| used.claim == *name && used.message.is_none());
-            let Some((used, claim)) = used.zip(self.claims.get(&self.header.namespace, name)) else {
+            let Some((used, claim)) = used.zip(self.claims.get(&self.header.namespace, name))
+            else {
                 return false;
             };
             match (claim.is_separate(), used.saved.is_some()) {
@@ -198,7 +200,8 @@ impl Run {
                 continue;
             }
             let bytes = claim.bytes.unwrap_or_default();
-            let describe = |id: &str| Transfer { snapshot: id.into(), bytes, ..Transfer::default() };
+            let describe =
+                |id: &str| Transfer { snapshot: id.into(), bytes, ..Transfer::default() };
             used.saved = claim.snapshot().map(describe);
             if claim.files == Files::AtHome || claim.snapshot() != compared.as_deref() {
                 // The compared snapshot is not the version that precedes this task in the events.

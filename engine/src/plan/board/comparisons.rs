@@ -69,7 +69,12 @@ impl Comparisons {
 impl Scheduler {
     /// Sets the waiting attempts of a run that can have a comparison, and the agent of each comparison
     /// that is in progress. Must precede [`Scheduler::wait`] for these attempts.
-    pub fn set_comparisons(&mut self, run: RunId, wanted: BTreeSet<AttemptId>, agents: Vec<String>) {
+    pub fn set_comparisons(
+        &mut self,
+        run: RunId,
+        wanted: BTreeSet<AttemptId>,
+        agents: Vec<String>,
+    ) {
         let mut proposed = self.comparisons.runs.remove(&run).unwrap_or_default().proposed;
         proposed.retain(|attempt, _| wanted.contains(attempt));
         if !wanted.is_empty() || !agents.is_empty() {
