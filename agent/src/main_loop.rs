@@ -363,6 +363,7 @@ impl MainLoop {
             masks_late_secrets: true,
             limits_hosts: self.backend.can_limit_hosts(),
             restricts_steps: true,
+            compares_inputs: false,
         }
     }
 

@@ -138,6 +138,9 @@ impl Engine {
                     }
                 }
             }
+            Command::Place { attempt, agent, labels, .. } if attempt.is_comparison() => {
+                self.start_comparison(now, &attempt, &agent, &labels);
+            }
             Command::Place { attempt, agent, labels, claim_wait_ms, .. } => {
                 self.check_before_placement(&attempt, now, &mut log);
                 let run = self.runs.get(&attempt.run);

@@ -345,6 +345,10 @@ impl Run {
                 let message = format!("agent {agent} is stopping it: {why}");
                 (TaskState::Stopping, message, attempt.agent_start())
             }
+            AttemptPhase::Placed | AttemptPhase::Running if task_run.is_compared() => {
+                let message = format!("agent {agent} compares its inputs with cached results");
+                (TaskState::Placed, message, attempt.start)
+            }
             AttemptPhase::Placed => {
                 let message = format!("assigned to agent {agent}, which has not started it yet");
                 (TaskState::Placed, message, attempt.start)
@@ -380,7 +384,7 @@ impl Run {
             message: format!("{message}{retry}{cache}"),
             attempt: attempt.number,
             attempts,
-            placement: attempt.placement,
+            placement: task_run.shown_placement(),
             agent: attempt.agent.clone(),
             since,
             deadline: task_run.timeout_deadline(),

@@ -11,6 +11,7 @@ mod child_pipelines;
 mod claim_copies;
 mod claims;
 mod cluster_runs;
+mod comparisons;
 mod context;
 mod custom;
 mod delegation;

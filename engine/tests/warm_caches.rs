@@ -20,30 +20,30 @@ const CACHE_PATHS: &str = "tenon.dev/cache-paths";
 const BUILD_CACHE_PATHS: &str = "tenon.dev/build-cache-paths";
 
 /// Creates a task that uses the workspace `source` and has these annotations.
-fn annotated(name: &str, annotations: Value) -> Value {
+pub(super) fn annotated(name: &str, annotations: Value) -> Value {
     let mut made = task(name, &["r"], json!({"workspaces": [{"name": "source"}]}));
     made["taskSpec"]["workspaces"] = json!([{"name": "source"}]);
     made["taskSpec"]["metadata"] = json!({"annotations": annotations});
     made
 }
 
-fn build() -> Value {
+pub(super) fn build() -> Value {
     annotated("build", json!({INPUTS: "src"}))
 }
 
 /// Creates a run of a main branch whose workspace `source` has this binding.
-fn run_on(mut binding: Value, tasks: Vec<Value>) -> Submission {
+pub(super) fn run_on(mut binding: Value, tasks: Vec<Value>) -> Submission {
     binding["name"] = json!("source");
     let spec = json!({"workspaces": [{"name": "source"}], "tasks": tasks});
     let run = pipeline_run(json!({"workspaces": [binding], "pipelineSpec": spec}));
     origins::with(origins::main_branch(), run)
 }
 
-fn run_of(tasks: Vec<Value>) -> Submission {
+pub(super) fn run_of(tasks: Vec<Value>) -> Submission {
     run_on(json!({"volumeClaimTemplate": {}}), tasks)
 }
 
-fn with_annotation(mut run: Submission, key: &str, value: &str) -> Submission {
+pub(super) fn with_annotation(mut run: Submission, key: &str, value: &str) -> Submission {
     run.run.metadata_mut().annotations.insert(key.to_owned(), value.to_owned());
     run
 }
@@ -59,7 +59,7 @@ fn changes(digest: &str) -> InputsUse {
 
 impl Sim {
     /// Submits another run of the same pipeline.
-    fn push(&mut self, submission: Submission) {
+    pub(super) fn push(&mut self, submission: Submission) {
         self.next(RunId(ulid::Ulid(self.run.0.0 + 1)), "pr", submission);
     }
 
@@ -123,7 +123,7 @@ impl Sim {
     }
 
     /// Ends an attempt as an agent does whose inputs have this digest.
-    fn finish_with(&mut self, attempt: &AttemptId, digest: &str) {
+    pub(super) fn finish_with(&mut self, attempt: &AttemptId, digest: &str) {
         let position = self.offered_digests(attempt).iter().position(|other| other == digest);
         if let Some(position) = position {
             let used_key = Some(self.engine.input_candidates(attempt)[position].key.clone());
@@ -137,17 +137,17 @@ impl Sim {
     }
 
     /// Executes the next task, whose inputs have this digest.
-    fn execute(&mut self, digest: &str) -> CacheUse {
+    pub(super) fn execute(&mut self, digest: &str) -> CacheUse {
         let attempt = self.start_next();
         self.finish_with(&attempt, digest);
         self.cache_use()
     }
 
-    fn task_end(&self) -> &Event {
+    pub(super) fn task_end(&self) -> &Event {
         self.events.iter().rfind(|event| event.kind == Kind::TaskEnd).expect("an end")
     }
 
-    fn cache_use(&self) -> CacheUse {
+    pub(super) fn cache_use(&self) -> CacheUse {
         self.task_end().cache.clone().expect("the task uses the cache")
     }
 }

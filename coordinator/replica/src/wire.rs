@@ -184,6 +184,7 @@ pub(crate) fn inputs_request_to_wire(request: InputsRequest<'_>) -> proto::Input
         local_directory: String::new(),
         task: request.task,
         shared_claims: request.shared_claims,
+        comparison: request.compared_homes.map(|homes| proto::Comparison { homes }),
     }
 }
 

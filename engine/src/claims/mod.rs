@@ -25,7 +25,7 @@ use crate::report::WorkspaceUse;
 use crate::shared::UnusedDirectory;
 pub(crate) use attempt::AttemptClaims;
 pub use attempt::{ClaimUse, DirectoryKind};
-pub(crate) use copies::{CopyDirectories, CopyRequest};
+pub(crate) use copies::{ClaimCopy, CopyDirectories, CopyRequest};
 pub use history::{Conflicts, MergeId, MergeJob, MergeOutcome, MergedFiles};
 pub(crate) use history::{History, Writer};
 

@@ -99,6 +99,8 @@ pub struct Agent {
     /// Whether the agent's release would ignore `recursiveReadOnly`, `supplementalGroupsPolicy` and
     /// limits for `ephemeral-storage`.
     pub cannot_restrict_steps: bool,
+    /// Whether the agent accepts [comparisons](crate::AttemptId::is_comparison).
+    pub can_compare: bool,
     /// Whether the agent only gets attempts that explicitly request it. The scheduler sets this for
     /// agents that run steps without containers, if the cluster also has container agents.
     pub on_request: bool,

@@ -6,6 +6,7 @@ mod cache;
 mod cancel;
 mod child_pipelines;
 mod claims;
+mod comparisons;
 mod delegation;
 mod expansion;
 mod host_limits;
@@ -22,6 +23,7 @@ mod work;
 
 pub(crate) use child_pipelines::{ChildPipelineRun, UnselectedPipelineRun, is_pipeline};
 pub(crate) use claims::EndedUse;
+pub(crate) use comparisons::COMPARISON;
 pub(crate) use required_objects::ClaimProblem;
 pub use required_objects::is_default_account;
 pub(crate) use resolve::{resolve_pipeline, resolve_pipeline_task};
@@ -358,6 +360,10 @@ impl Run {
             return;
         }
         report.correct_times(now);
+        if self.task_runs[index].is_compared() && !self.end_comparison(now, log, index, &mut report)
+        {
+            return;
+        }
         self.prepare_end_report(index, &mut report);
         let run = self;
         let ended = run.read_ended_use(index, &mut report).filter(|_| !run.materials.delegated);
@@ -491,7 +497,7 @@ impl Run {
                 self.copies.release(index);
             }
             self.moved.extend(before.map(|agent| (agent, task_run.counted, false)));
-            task_run.counted = task_run.requirements().usage();
+            task_run.counted = task_run.usage();
             self.moved.extend(now_on.map(|agent| (agent, task_run.counted, true)));
         }
         let task_run = &self.task_runs[index];

@@ -81,7 +81,7 @@ impl Run {
     /// ended.
     pub(crate) fn placed_on(&self) -> impl Iterator<Item = (&str, Usage)> + '_ {
         let attempts = self.active.iter().filter_map(|index| {
-            let task_run = &self.task_runs[*index];
+            let task_run = Some(&self.task_runs[*index]).filter(|it| !it.is_compared())?;
             Some((task_run.placed_on()?, task_run.counted))
         });
         attempts.chain(self.observer_usage())

@@ -53,6 +53,9 @@ pub struct InputsRequest<'a> {
     pub task: String,
     /// The names of the Pod's claims that outlive runs, or are copies of such claims.
     pub shared_claims: Vec<String>,
+    /// Set for a [comparison](AttemptId::is_comparison). Contains the names of the claims that need a
+    /// whole snapshot instead of a layer.
+    pub compared_homes: Option<Vec<String>>,
 }
 
 /// What an agent has done for an [`InputsRequest`].
@@ -118,7 +121,7 @@ pub struct InputsKey {
 }
 
 /// Returns whether a volume is a PersistentVolumeClaim or a directory of the user's machine.
-pub(super) fn has_files(volume: &Volume) -> bool {
+pub(crate) fn has_files(volume: &Volume) -> bool {
     volume.persistent_volume_claim.is_some()
         || volume.csi.as_ref().is_some_and(|csi| csi.driver == DIRECTORY_DRIVER)
 }
@@ -163,6 +166,14 @@ impl TaskCache {
         found
     }
 
+    /// Returns whether [`TaskCache::find_candidates`] would find a result.
+    pub(crate) fn has_candidates(&self, state: &AttemptCacheState, now: Time) -> bool {
+        let mut keys = state.fingerprint.main_key.iter().chain([&state.fingerprint.key]);
+        state.lookup == LookupState::Compares
+            && !state.refreshes
+            && keys.any(|key| self.known.with_base_key(key).any(|known| known.is_usable(now)))
+    }
+
     /// Returns the candidates of an attempt: results of its own scope, then those of the main branch.
     pub(super) fn find_candidates(
         &self,
@@ -196,7 +207,10 @@ impl Engine {
         let patterns = task_run.input_patterns().ok().filter(|patterns| !patterns.is_empty())?;
         let pod = self.pod(attempt)?;
         let is_shared = |name: &&str| self.shared.contains(&claim_key(&run.header.namespace, name));
+        let plan = &task_run.attempt.claims;
+        let homes = plan.copies.keys().filter(|name| !plan.starts.contains_key(*name));
         Some(InputsRequest {
+            compared_homes: attempt.is_comparison().then(|| homes.cloned().collect()),
             patterns: patterns.to_vec(),
             volumes: filtered_volumes(task_run, pod),
             candidates: self.input_candidates(attempt),

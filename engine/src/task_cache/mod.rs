@@ -14,7 +14,8 @@
 //! count towards the same limits ([`Engine::cached_artifacts`]).
 //!
 //! Tasks that declare their inputs never wait for each other, and are always looked up by an agent
-//! ([`InputsRequest`]).
+//! ([`InputsRequest`]). If their workspaces are snapshots, this needs no slot
+//! ([`Engine::can_compare`]).
 //!
 //! The cache is part of the replicated state. A cached result is independent of the run that
 //! produced it, which can therefore be removed.
@@ -44,6 +45,7 @@ use attempt_state::{AttemptCacheState, LookupState};
 pub use cached_result::{CachedResult, Snapshot};
 pub(crate) use cached_result::{MAX_RESULT_BYTES, SnapshotBase, image_digest, image_identities};
 pub use check::check;
+pub(crate) use inputs::has_files;
 pub use inputs::{InputsKey, InputsRequest, InputsUse};
 pub use limits::{TaskLimitChanges, TaskLimits};
 pub use miss::TaskTraits;

@@ -2,12 +2,23 @@
 
 use super::{AttemptPhase, Context, TaskRunState};
 use crate::run::COMPARISON;
+use crate::work::Usage;
 use crate::{RunId, Time};
 
 impl TaskRunState {
     /// Returns whether the agent of the attempt only compares its inputs, and needs no slot for it.
     pub(crate) fn is_compared(&self) -> bool {
         self.attempt.placement == COMPARISON
+    }
+
+    /// Returns the number of the placement for users. A comparison counts as the first one.
+    pub(crate) fn shown_placement(&self) -> u32 {
+        self.attempt.placement.max(COMPARISON + 1)
+    }
+
+    /// Returns the capacity that the attempt uses on its agent.
+    pub(crate) fn usage(&self) -> Usage {
+        if self.is_compared() { Usage::default() } else { self.requirements().usage() }
     }
 
     /// Creates the `task-start` event, which a comparison only gets once its hit is certain.

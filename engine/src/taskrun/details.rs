@@ -37,6 +37,13 @@ impl TaskRunState {
         self.attempt.details = Some(Box::new(details));
     }
 
+    /// Forgets the attempt's agent, so that its time there counts as time in the queue.
+    pub(super) fn continue_waiting(&mut self) {
+        if let Some(since) = self.attempt.details.as_ref().map(|details| details.waiting_since) {
+            self.begin_waiting(since);
+        }
+    }
+
     /// Records that the attempt was assigned to an agent with these labels.
     pub(crate) fn end_waiting(
         &mut self,

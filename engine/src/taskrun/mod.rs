@@ -8,6 +8,7 @@ mod attempt;
 mod blame;
 mod cache;
 mod claims;
+mod comparison;
 mod conclude;
 mod delegated;
 mod details;
@@ -353,7 +354,7 @@ impl TaskRunState {
             task: Some(self.task.clone()),
             task_run: Some(self.name().to_owned()),
             attempt: Some(self.attempt.number),
-            placement: Some(if self.has_tekton_times() { 1 } else { self.attempt.placement }),
+            placement: Some(if self.has_tekton_times() { 1 } else { self.shown_placement() }),
             agent: self.attempt.agent.clone(),
             span_id: Some(self.attempt.span_id.clone()),
             ..header.event(kind, time)

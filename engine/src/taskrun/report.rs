@@ -145,7 +145,9 @@ impl TaskRunState {
     fn started(&mut self, ctx: &mut Context<'_>, time: Time) {
         self.attempt.phase = AttemptPhase::Running;
         self.attempt.agent_start = Some(time);
-        self.push_task_start(ctx, time);
+        if !self.is_compared() {
+            self.push_task_start(ctx, time);
+        }
     }
 
     /// Creates the `task-start` event, unless this attempt already has one. Each `task-retry` and

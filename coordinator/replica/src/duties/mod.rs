@@ -395,6 +395,7 @@ impl LeaderDuties {
         }
         self.plan_due = true;
         self.apply_quota(engine, run, &mut waiting);
+        self.set_comparisons(engine, run, &waiting);
         self.set_waiting(run, waiting);
         self.executors.set_work(run, &engine.pool_of(run).unwrap_or_default(), custom, steady);
     }
@@ -437,8 +438,14 @@ impl LeaderDuties {
         let Some(mut invocation) = self.task_invocation(engine, &attempt) else { return };
         let Some(session) = self.sessions.get_mut(agent) else { return };
         // Since the placement, the agent may have come back with another release or backend.
-        if !self.any_agent && !session.hello.limits_hosts && engine.limits_hosts(&attempt) {
-            let pod_json = r#""this agent cannot enforce the task's list of hosts""#.to_owned();
+        let refusal = if attempt.is_comparison() {
+            (!session.hello.compares_inputs).then_some("this agent cannot compare inputs")
+        } else {
+            (!self.any_agent && !session.hello.limits_hosts && engine.limits_hosts(&attempt))
+                .then_some("this agent cannot enforce the task's list of hosts")
+        };
+        if let Some(refusal) = refusal {
+            let pod_json = format!("\"{refusal}\"");
             invocation =
                 TaskInvocation { attempt: invocation.attempt, pod_json, ..Default::default() };
         }

@@ -41,6 +41,20 @@ impl LeaderDuties {
         }
     }
 
+    /// Tells the scheduler which waiting attempts of a run can have a comparison, and which agents are
+    /// busy with one.
+    pub(super) fn set_comparisons(
+        &mut self,
+        engine: &Engine,
+        run: RunId,
+        waiting: &[WaitingAttempt],
+    ) {
+        let wanted = waiting.iter().map(|it| &it.attempt).filter(|it| engine.can_compare(it));
+        let running = engine.placed_of(run).filter(|(attempt, _)| attempt.is_comparison());
+        let agents = running.map(|(_, agent)| agent.to_owned()).collect();
+        self.board.set_comparisons(run, wanted.cloned().collect(), agents);
+    }
+
     /// Tells the scheduler the health of the store. After a change, the waiting attempts are checked
     /// again, because their use of the store is only determined while it fails.
     pub(crate) fn set_store_state(&mut self, state: StoreState) {

@@ -266,6 +266,7 @@ impl LeaderDuties {
             // Ignore additional permissions that this release does not know.
             grants: offer.grants.iter().filter_map(|grant| grant.parse().ok()).collect(),
             closed,
+            can_compare: session.is_some_and(|session| session.hello.compares_inputs),
             on_request: false,
             cannot_restore: session.is_some_and(|it| it.hello.protocol < MIN_RESTORE_PROTOCOL),
             cannot_save_layers: session.is_some() && !offer.saves_layers,

@@ -5,6 +5,7 @@
 //! command was applied or rejected.
 
 mod claim_waits;
+mod comparisons;
 mod quotas;
 mod reservations;
 mod round;
@@ -59,6 +60,7 @@ pub struct Scheduler {
     /// and may run elsewhere.
     elsewhere: Option<Time>,
     claim_waits: claim_waits::ClaimWaits,
+    comparisons: comparisons::Comparisons,
     store: StoreState,
 }
 
@@ -132,7 +134,8 @@ impl Scheduler {
     /// Adds an attempt to the queue. Does nothing if the scheduler has already assigned the attempt
     /// to an agent.
     pub fn wait(&mut self, waiting: WaitingAttempt) {
-        if !self.under_way.contains_key(&waiting.attempt) {
+        let attempt = &waiting.attempt;
+        if !self.under_way.contains_key(attempt) && !self.comparisons.is_proposed(attempt) {
             self.queue.insert(waiting);
         }
     }
@@ -146,6 +149,7 @@ impl Scheduler {
     /// Removes what the scheduler knows about a run without waiting attempts.
     pub fn forget_run(&mut self, run: RunId) {
         self.claim_waits.remove(run);
+        self.set_comparisons(run, BTreeSet::new(), Vec::new());
     }
 
     /// Sets the agents that have a copy of a waiting attempt's cached directories, starting with
@@ -168,6 +172,9 @@ impl Scheduler {
     /// Stops tracking a pending placement after its command was applied or rejected. The capacity
     /// held for the placement is released.
     pub fn settle(&mut self, attempt: &AttemptId) {
+        if attempt.is_comparison() {
+            return self.comparisons.withdraw(attempt);
+        }
         let Some(placement) = self.under_way.remove(attempt) else { return };
         let PendingPlacement { agent, requirements, claims } = placement;
         let usage = requirements.usage();

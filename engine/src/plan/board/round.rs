@@ -39,6 +39,7 @@ impl Scheduler {
         let mut wave = SchedulingRound { now, ..SchedulingRound::default() };
         self.queue.enqueue_due(now);
         self.elsewhere = None;
+        wave.placements = self.place_comparisons(limit);
         if self.fleet.has_room() && !self.is_empty() {
             let served = self.place_reserved(limit, &mut wave);
             self.reserve_agents(&served, &mut wave);

@@ -68,6 +68,7 @@ fn agents() -> impl Strategy<Value = Vec<Agent>> {
                 grants: grants.into_iter().map(|grant| grant.parse().unwrap()).collect(),
                 closed,
                 cannot_restore: index % 4 == 3,
+                can_compare: false,
                 on_request: false,
             }
         };
