@@ -51,6 +51,14 @@ pub const RCLONE: Package = Package {
     variable: "TENON_RCLONE",
 };
 
+/// The baseline for workflows of GitHub Actions.
+pub const ACT: Package = Package {
+    name: "act-0.2.87-ha8f183a_0",
+    sha256: "32940eb809e17dd348468437ac96943f27384018e619afd0945db3a9b1dfe0a6",
+    program: "bin/act",
+    variable: "TENON_ACT",
+};
+
 impl Package {
     /// Returns the path of the program. Unless the variable names it, downloads and unpacks it once.
     pub fn prepare_program(&self, ask: bool) -> Result<PathBuf> {

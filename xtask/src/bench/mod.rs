@@ -6,8 +6,10 @@
 mod backup;
 mod build;
 mod builds;
+mod changes;
 mod clusters;
 mod hosts;
+mod http;
 mod local;
 mod measure;
 mod planning;
@@ -26,6 +28,11 @@ Suites:
   backup         A backup of 2 GB of files of which 5 % have changed, compared with the first one
   build          The CPU time of `cargo install`, and the size of the program
   builds         The Node.js example and a task with a user namespace, compared with `docker run`
+  changes        Uploads, jobs and cache hits in a project with 5,000 and 50,000 files, compared with
+                 `git status`, `cp -a` and act; lists, waits, logs and `tenon validate`
+    --only NAME    Only upload, checkout, inputs, outputs, act, lists, waits, logs or validate;
+                   can be repeated
+    --files COUNT  Only a project with this number of files
   hosts          Tasks with a list of hosts, compared with the same tasks without one
   local          `tenon run` on this machine, compared with `docker run`
     --catalog DIR  Directory for the measurement of `tenon validate` [default: generated Tasks]
@@ -58,6 +65,7 @@ pub fn run(args: &[String], ask: bool) -> ExitCode {
         Some("backup") => backup::run(),
         Some("build") => build::run(),
         Some("builds") => builds::run(ask),
+        Some("changes") => changes::run(&options, ask),
         Some("hosts") => hosts::run(ask),
         Some("local") => local::run(catalog.map(String::as_str)),
         Some(suite @ ("control-plane" | "fleet")) => clusters::run(suite, &options, ask),

@@ -38,6 +38,10 @@ impl Process {
         Ok(Process { child, log: log.to_owned() })
     }
 
+    pub fn id(&self) -> u32 {
+        self.child.id()
+    }
+
     /// Waits until the process ends, or until `is_complete` accepts its output.
     #[expect(clippy::disallowed_methods, reason = "the output and the exit status are polled")]
     pub fn wait(

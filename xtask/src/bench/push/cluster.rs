@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use super::gitea::{Gitea, USER};
-use super::http;
+use crate::bench::http;
 use crate::command::{Result, read_output};
 use crate::files::{read_file, write_file};
 use crate::journeys::cases::{Account, Backend};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::http;
+use crate::bench::http;
 use crate::command::Result;
 use crate::journeys::cases::{Account, Backend};
 use crate::journeys::process::Process;

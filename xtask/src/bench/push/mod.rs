@@ -8,7 +8,6 @@ mod applications;
 mod caches;
 mod cluster;
 mod gitea;
-mod http;
 mod image;
 mod project;
 mod start;

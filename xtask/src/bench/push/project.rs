@@ -7,7 +7,8 @@ use serde_json::{Value, json};
 
 use super::cluster::Cluster;
 use super::gitea::USER;
-use super::{http, timeline};
+use super::timeline;
+use crate::bench::http;
 use crate::command::Result;
 use crate::files::write_file;
 use crate::journeys::toolchain::{commit_all, git};
