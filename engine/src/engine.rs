@@ -23,7 +23,7 @@ use crate::shared::SharedClaims;
 use crate::state::{self, StateError};
 use crate::task_cache::TaskCache;
 use crate::work::{Usage, Work};
-use crate::{AttemptId, Command, Event, Kind, RunId, RunOutcome, Time, TraceContext};
+use crate::{AttemptId, Command, Event, Kind, Report, RunId, RunOutcome, Time, TraceContext};
 
 /// The number of costly submissions that the engine remembers.
 const MAX_COSTLY_STARTS: usize = 64;
@@ -49,6 +49,8 @@ pub struct Engine {
     pub(crate) changed: BTreeSet<RunId>,
     /// The runs for which the current command has yet to call [`Engine::check_waiting_attempts`].
     pub(crate) unchecked: BTreeSet<RunId>,
+    /// The runs with attempts that wait for [`Engine::check_interrupted_attempts`].
+    pub(crate) interrupted: BTreeSet<RunId>,
     /// The agents that have received or finished an attempt since the last call of
     /// [`Engine::take_moved`].
     moved: BTreeSet<String>,
@@ -95,6 +97,7 @@ impl Engine {
             work: CommandWork::default(),
             changed: BTreeSet::new(),
             unchecked: BTreeSet::new(),
+            interrupted: BTreeSet::new(),
             moved: BTreeSet::new(),
             costly_starts: VecDeque::new(),
         }
@@ -122,6 +125,12 @@ impl Engine {
         let mut log = EventBuffer::starting_at(self.next_seq);
         log.delays_runs = delays_runs;
         self.work = CommandWork::default();
+        let affects_restarts = matches!(
+            command,
+            Command::Report { report: Report::Ended { .. }, .. }
+                | Command::Tick { .. }
+                | Command::Abandon { .. }
+        );
         match command {
             Command::Submit { submission, .. } => {
                 let id = submission.run_id;
@@ -221,6 +230,9 @@ impl Engine {
                 self.change(run, now, |run, now| run.abandon(now, &mut log, &message));
             }
         }
+        if affects_restarts {
+            self.check_interrupted_attempts(now, &mut log);
+        }
         self.admit_waiting(now, &mut log);
         let mut searched = BTreeSet::new();
         while !self.unchecked.is_empty() || self.memo.has_pending_lookups() {
@@ -274,6 +286,11 @@ impl Engine {
         }
         if run.awaits_loans || !run.unchecked.is_empty() {
             self.unchecked.insert(id);
+        }
+        if run.interruptions.is_empty() {
+            self.interrupted.remove(&id);
+        } else {
+            self.interrupted.insert(id);
         }
         self.update_loans(id);
     }
@@ -550,6 +567,7 @@ impl Engine {
         self.groups.set(id, run.group_state());
         self.sizes.update(&run);
         self.memo.import(&run);
+        self.interrupted.extend((!run.interruptions.is_empty()).then_some(id));
         for (agent, usage) in run.placed_on() {
             update_usage(&mut self.used, agent.to_owned(), usage, true);
         }

@@ -331,7 +331,8 @@ impl Run {
                 let message = match &attempt.waits {
                     Some(waits)
                         if waits.reason.starts_with(QUOTA_REASON_PREFIX)
-                            || waits.reason == crate::codes::INFRA_NO_STORE =>
+                            || waits.reason == crate::codes::INFRA_NO_STORE
+                            || waits.reason == crate::codes::CLAIM_IN_USE =>
                     {
                         waits.message.clone()
                     }

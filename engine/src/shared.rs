@@ -94,6 +94,13 @@ impl SharedClaim {
         self.holders.values().any(|users| !users.is_empty())
     }
 
+    /// Returns the index of each TaskRun of `run` that uses the home, and `None` for each other user.
+    pub(crate) fn users_in(&self, run: RunId) -> impl Iterator<Item = Option<usize>> + '_ {
+        self.holders.iter().flat_map(move |(holder, users)| {
+            users.iter().map(move |user| (*holder == run).then_some(*user))
+        })
+    }
+
     /// Returns the runs that currently need the PersistentVolumeClaim. The claim cannot be removed
     /// while there are any.
     pub fn holders(&self) -> impl Iterator<Item = RunId> + '_ {
@@ -274,7 +281,14 @@ impl SharedClaims {
                         self.change(&key, |claim| claim.used = Some(now));
                     }
                 }
-                ClaimChange::Ended(EndedUse { written, provided, uses, counts, .. }) => {
+                ClaimChange::Ended(EndedUse {
+                    written, provided, uses, counts, dirtied, ..
+                }) => {
+                    for (_, key) in self.shared_keys(run, &dirtied) {
+                        self.change(&key, |claim| {
+                            claim.place.get_or_insert_default().is_dirty = true;
+                        });
+                    }
                     for (_, key) in self.shared_keys(run, &provided) {
                         let left = self.change(&key, |claim| claim.place.as_mut()?.confirm_move());
                         self.left.extend(left.flatten());
@@ -300,7 +314,13 @@ impl SharedClaims {
                                 claim.used = Some(now);
                             }
                             let is_idle = !claim.is_used();
-                            claim.place.as_mut().filter(|_| is_idle)?.revert_move()
+                            let place = claim.place.as_mut().filter(|_| is_idle)?;
+                            let left = place.revert_move();
+                            // The home of a lost claim is its last copy.
+                            if claim.lost.is_none() {
+                                place.reset_if_dirty();
+                            }
+                            left
                         });
                         self.left.extend(left.flatten());
                     }

@@ -98,7 +98,8 @@ impl Run {
         let task_runs = self.task_runs.len();
         let tasks = |level: usize| self.pipeline_at_level(level).map_or(0, |it| it.tasks.len());
         let custom_runs = self.custom_runs.len();
-        let mut known = self.by_name.values().chain(&self.queue).chain(&self.active);
+        let known = self.by_name.values().chain(&self.queue).chain(&self.active);
+        let mut known = known.chain(self.interruptions.keys());
         let child = |child: &Child| match child {
             Child::TaskRun(index) => *index < task_runs,
             Child::CustomRun(index) => *index < custom_runs,

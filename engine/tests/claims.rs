@@ -178,8 +178,9 @@ fn an_interrupted_task_starts_again_with_the_original_files() {
     sim.begins("a");
     sim.ends("a", infra(), None);
     assert_eq!(sim.claim().files, Files::None, "nothing has ended yet");
+    // Both the reset and the move increase the version.
     assert!(sim.place("pr-a", "y"));
-    assert_eq!((sim.uses("a")[0].moves, sim.uses("a")[0].files.clone()), (2, Files::None));
+    assert_eq!((sim.uses("a")[0].moves, sim.uses("a")[0].files.clone()), (3, Files::None));
     sim.begins("a");
     sim.ends("a", Outcome::Ran, Some("s1"));
     sim.place("pr-b", "y");
@@ -188,7 +189,7 @@ fn an_interrupted_task_starts_again_with_the_original_files() {
     // The old directory on the first agent is not used again.
     assert!(sim.place("pr-b", "x"));
     let used = sim.uses("b").remove(0);
-    assert_eq!((used.files, used.moves), (Files::Saved("s1".to_owned()), 3));
+    assert_eq!((used.files, used.moves), (Files::Saved("s1".to_owned()), 5));
 }
 
 #[test]
@@ -311,6 +312,10 @@ impl FileModel {
             assert_eq!(at, agent, "{attempt}: a directory is the claim's on one agent");
             let ended = self.ended.entry(used.name.clone()).or_default();
             assert!(ended.is_subset(written), "{attempt}: {ended:?} and {written:?}");
+            let is_restarted = |earlier: &AttemptId| {
+                (&earlier.task_run, earlier.attempt) == (&attempt.task_run, attempt.attempt)
+            };
+            assert!(!written.iter().any(is_restarted), "{attempt} finds its files in {written:?}");
             written.insert(attempt.clone());
         }
     }
@@ -377,11 +382,17 @@ fn schedule(seed: u64) -> u64 {
             return moved;
         }
         sim.now = sim.now.plus_millis(i64::try_from(random.below(4_000)).expect("small"));
+        sim.apply(Command::Tick { time: sim.now });
         let mut waiting = Vec::new();
         for work in sim.engine.pending_work() {
             match work {
                 Work::Place { attempt, since, not_before, requirements } => {
-                    waiting.push(WaitingAttempt { attempt, since, not_before, requirements });
+                    waiting.push(WaitingAttempt {
+                        attempt,
+                        since,
+                        not_before,
+                        requirements,
+                    });
                 }
                 Work::Start { attempt, agent } => {
                     let uses = sim.engine.claim_uses(&attempt);

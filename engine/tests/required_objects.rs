@@ -1,5 +1,7 @@
 //! Tests that a task gets the claims and the ServiceAccount that it names, or does not start.
 
+mod restarts;
+
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};

@@ -109,8 +109,12 @@ impl ClaimTest {
     }
 
     fn loses(&mut self, run: u128) {
+        self.interrupts(run, "infra/agent-lost");
+    }
+
+    fn interrupts(&mut self, run: u128, reason: &str) {
         let attempt = self.attempt(run);
-        let outcome = Outcome::Infra { reason: "infra/agent-lost".into(), message: String::new() };
+        let outcome = Outcome::Infra { reason: reason.into(), message: String::new() };
         let report = Report::ended(NOW, outcome);
         self.engine.apply(Command::Report { time: NOW, attempt, report });
     }
@@ -195,7 +199,7 @@ fn a_lost_agent_interrupts_all_runs_that_use_its_claim() {
     fleet.ends(1, Some("s1"));
     assert!(fleet.place(2, "x") && fleet.place(3, "x"));
     fleet.loses(2);
-    assert!(!fleet.place(2, "y"), "it was not lost for the other yet");
+    assert_eq!(fleet.engine.pending_work_of(id(2)), [], "it was not lost for the other yet");
     fleet.loses(3);
     assert!(fleet.place(2, "y") && fleet.place(3, "y"));
     assert_eq!(fleet.uses(3).files, Files::Saved("s1".to_owned()));

@@ -28,6 +28,10 @@ pub(crate) struct AttemptClaims {
     /// The copies that the attempt uses on its current agent.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub copies: BTreeMap<String, ClaimCopy>,
+    /// For each home that the attempt can change, the claim's files at its latest placement. Empty
+    /// before generation 18.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub bases: BTreeMap<String, Files>,
     /// Whether an agent could not restore a claim. The attempt then waits for the agent with the files.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_failed_restore: bool,

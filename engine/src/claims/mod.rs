@@ -3,7 +3,8 @@
 //! A claim is a sequence of snapshots. Tasks that can depend on each other's files while they run
 //! share one directory, the claim's *home*. It cannot move while a task uses it, or while it has the
 //! only copy of important files. Each move increases a counter, so that an agent never mistakes an old
-//! directory for the current one. The previous home stays until the new one has the files.
+//! directory for the current one. The previous home stays until the new one has the files. The
+//! counter also increases to discard the changes of interrupted attempts.
 //!
 //! All other tasks use [`copies`] on any agent. If they write, the claim has a [`history`] instead of a
 //! home. `crate::run::claims` decides which directory an attempt gets.
@@ -64,9 +65,9 @@ pub struct Claim {
     /// [`crate::rerun::Claims`] if there is one, and the current run otherwise.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub owner: Option<RunId>,
-    /// A counter that increases each time the PersistentVolumeClaim moves to another agent,
-    /// starting at 1. Agents use it to recognize outdated directories of the claim. 0 in data from
-    /// older versions.
+    /// A counter that increases each time the PersistentVolumeClaim moves to another agent or is
+    /// reset, starting at 1. Agents use it to recognize outdated directories of the claim. 0 in data
+    /// from older versions.
     pub moves: u64,
     /// Whether the files of the PersistentVolumeClaim are in a snapshot or only on the agent.
     pub files: Files,
@@ -79,6 +80,9 @@ pub struct Claim {
     /// Whether the home has files or owners that its agent cannot pass on in a snapshot.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_partial: bool,
+    /// Whether an interrupted attempt may have changed the home since its last reset.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_dirty: bool,
     /// The home to which the claim returns unless the current one gets the files.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) previous: Option<PreviousHome>,
@@ -123,6 +127,8 @@ enum StoredClaim {
         bytes: Option<u64>,
         #[serde(default)]
         is_partial: bool,
+        #[serde(default)]
+        is_dirty: bool,
         previous: Option<PreviousHome>,
         reverted: Option<u64>,
         history: Option<Box<History>>,
@@ -144,6 +150,7 @@ impl From<StoredClaim> for Claim {
                 users,
                 bytes,
                 is_partial,
+                is_dirty,
                 previous,
                 reverted,
                 history,
@@ -157,6 +164,7 @@ impl From<StoredClaim> for Claim {
                 users,
                 bytes,
                 is_partial,
+                is_dirty,
                 previous,
                 reverted,
                 history,
@@ -225,8 +233,22 @@ impl Claim {
     pub(crate) fn revert_move(&mut self) -> Option<UnusedDirectory> {
         let PreviousHome { home, owner, moves } = self.previous.take()?;
         self.reverted = Some(std::mem::replace(&mut self.moves, moves));
+        self.is_dirty = false;
         let agent = std::mem::replace(&mut self.home, home);
         Some(UnusedDirectory { agent, owner: std::mem::replace(&mut self.owner, owner)? })
+    }
+
+    /// Returns whether an agent can create a directory with all files of the tasks that have ended.
+    pub(crate) fn has_complete_snapshot(&self) -> bool {
+        self.files != Files::AtHome && !self.is_partial
+    }
+
+    /// Makes the next user of an idle home restore the snapshot, if interrupted attempts may have
+    /// changed the directory.
+    pub(crate) fn reset_if_dirty(&mut self) {
+        if self.is_dirty && self.has_complete_snapshot() {
+            (self.moves, self.is_dirty) = (self.next_move(), false);
+        }
     }
 
     /// Updates the location of the claim's files after a task with write access has ended. `counts`
@@ -475,6 +497,7 @@ impl RunClaims {
         for claim in self.0.values_mut() {
             if claim.users.remove(&user) && claim.users.is_empty() {
                 claim.revert_move();
+                claim.reset_if_dirty();
             }
         }
     }

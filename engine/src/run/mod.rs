@@ -58,7 +58,7 @@ use crate::taskrun::{
 };
 use crate::work::{StopReason, Usage};
 use crate::{AttemptId, Report, Rerun, RunId, Time, codes};
-use claims::{ChosenDirectories, PossibleWriters, StartFiles};
+use claims::{ChosenDirectories, Interruption, PossibleWriters, StartFiles};
 use pods::PodSizes;
 use waiting::HeldAsText;
 
@@ -165,6 +165,10 @@ pub(crate) struct Run {
     pub(crate) claims: RunClaims,
     #[serde(default, skip_serializing_if = "CopyDirectories::is_empty")]
     pub(crate) copies: CopyDirectories,
+    /// The interrupted attempts that get no agent until their changes are undone, by the index of the
+    /// TaskRun.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) interruptions: BTreeMap<usize, Interruption>,
     /// The copies of reserved claims that the run may only read, each with the reserving repository.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) read_only_copies: BTreeMap<String, String>,
@@ -503,6 +507,9 @@ impl Run {
         let task_run = &self.task_runs[index];
         if task_run.placed_on().is_none() {
             self.claims.end_use(index);
+        }
+        if task_run.attempt.phase != AttemptPhase::Waiting {
+            self.interruptions.remove(&index);
         }
         self.due.set(index, task_run.timeout_deadline());
         self.pods.update(index, task_run.attempt.phase);

@@ -226,7 +226,7 @@ impl Engine {
         self.end_waiting_attempts(id, now, log, refused);
     }
 
-    fn end_waiting_attempts(
+    pub(super) fn end_waiting_attempts(
         &mut self,
         id: RunId,
         now: Time,

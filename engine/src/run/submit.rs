@@ -230,6 +230,7 @@ impl Run {
             held_by_group: None,
             held_as_text: None,
             planned_task_runs: 0,
+            interruptions: BTreeMap::new(),
             pods: super::PodSizes::default(),
             is_delayed: false,
             unresolved: None,

@@ -18,7 +18,8 @@ impl Run {
         if let Some(delegation) = &self.delegation {
             return delegation.deadline.into_iter().chain(start).min();
         }
-        self.due.next().into_iter().chain(self.pipeline_deadline()).chain(start).min()
+        let restarts = self.interruptions.values().filter_map(|interruption| interruption.deadline);
+        restarts.chain(self.due.next()).chain(self.pipeline_deadline()).chain(start).min()
     }
 
     /// Continues a run that an earlier command has delayed.
@@ -46,6 +47,7 @@ impl Run {
             let attempt = task_run.attempt_id(run);
             let agent = task_run.attempt.agent.clone().unwrap_or_default();
             match (task_run.attempt.phase, task_run.attempt.stopping) {
+                (AttemptPhase::Waiting, _) if self.interruptions.contains_key(index) => {}
                 (AttemptPhase::Waiting, _) => {
                     let since = task_run.attempt.start.unwrap_or(self.start);
                     let not_before = task_run.attempt.not_before.unwrap_or(since);

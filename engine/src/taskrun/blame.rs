@@ -4,14 +4,15 @@
 //! moves the attempt to another agent, or ends it as `infrafailed`.
 
 use super::{Context, TaskRunOutcome, TaskRunOutcomeKind};
-use crate::codes::{INFRA_NO_AGENT, INFRA_NO_STORE};
+use crate::codes::{INFRA_NO_AGENT, INFRA_NO_STORE, INFRA_WORKSPACE_NOT_RESET};
 
 /// The codes of the problems with saving that the files themselves have. All other codes of the
 /// chunk store describe the store, the network or the agent's disk.
 const PROBLEMS_OF_FILES: [&str; 2] = ["too-large", "too-deep"];
 
-/// Tekton's reasons for [`Cause::UnreachableServer`] and [`Cause::Wait`].
-const OWN_ENDS: [&str; 2] = ["StepFailed", "TaskRunTimeout"];
+/// Tekton's reasons for [`Cause::UnreachableServer`] and [`Cause::Wait`], and the reason of an
+/// interrupted attempt that cannot start again.
+const OWN_ENDS: [&str; 3] = ["StepFailed", "TaskRunTimeout", INFRA_WORKSPACE_NOT_RESET];
 
 /// The reason why an attempt has not succeeded.
 #[derive(Clone, Copy, Debug)]

@@ -3,7 +3,7 @@
 use super::{AttemptChange, Context, TaskRunOutcome, TaskRunState};
 use crate::codes;
 use crate::event::Kind;
-use crate::report::truncate;
+use crate::report::{Outcome, truncate};
 
 /// The maximum length of a task's name in the history of a claim, in bytes.
 const MAX_WRITER_NAME_BYTES: usize = 256;
@@ -25,6 +25,21 @@ impl TaskRunState {
         }
         truncate(&mut name, MAX_WRITER_NAME_BYTES);
         name
+    }
+
+    /// Returns whether the agent has reported the start of a step or sidecar in this placement.
+    pub(crate) fn has_started_containers(&self) -> bool {
+        self.attempt.steps.iter().any(|step| step.started.is_some())
+            || self.attempt.sidecars.iter().any(|sidecar| sidecar.started.is_some())
+    }
+
+    /// Returns whether the last report of an agent means that its machine has ended the attempt.
+    pub(crate) fn is_interrupted_by(&self, outcome: &Outcome, time: crate::Time) -> bool {
+        match outcome {
+            Outcome::Infra { .. } => true,
+            Outcome::Stopped => self.attempt.stopping.is_none() && !self.agent_timed_out(time),
+            _ => false,
+        }
     }
 
     /// Ends an attempt that has left the queue, but has no Pod yet.

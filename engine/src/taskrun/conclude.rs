@@ -241,7 +241,7 @@ impl TaskRunState {
 
     /// Returns whether the agent has stopped the attempt because of its timeout. The agent measures
     /// the timeout with its own clock, which can differ slightly from that of the coordinator.
-    fn agent_timed_out(&self, time: Time) -> bool {
+    pub(super) fn agent_timed_out(&self, time: Time) -> bool {
         match (self.timeout, self.attempt.agent_start) {
             (Some(timeout), Some(start)) => time.0 - start.0 + 1000 >= timeout.as_millis(),
             _ => false,
@@ -268,6 +268,7 @@ impl TaskRunState {
 
     /// Handles an infrastructure failure, such as a lost agent. The attempt is assigned to an agent
     /// again, up to [`super::MAX_REPLACEMENTS`] times. This does not count as one of the task's `retries`.
+    /// The engine ends it instead if it then finds that its changes cannot be undone.
     pub(super) fn handle_infrastructure_failure(
         &mut self,
         ctx: &mut Context<'_>,

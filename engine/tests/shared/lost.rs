@@ -58,7 +58,7 @@ fn a_snapshot_that_returns_replaces_the_empty_directory() {
     let mut test = lose_claim();
     assert!(test.place(2, "x"));
     let before = test.uses(2);
-    test.loses(2);
+    test.interrupts(2, "infra/workspace-lost");
     let (name, owner, moves) = (before.name, before.owner, before.moves);
     test.engine.mark_directory_lost(&ClaimDirectory { name, owner, moves });
     assert_eq!(test.claim().place.map(|place| place.files), Some(Files::None));

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::clean_copy::{CopiedWorkspace, all_mounts, find_workspace, requested_names};
-use super::{NATIVE_IMAGE, Pod};
+use super::{DIRECTORY_DRIVER, NATIVE_IMAGE, Pod};
 
 /// The annotation with the paths whose changes stay in a task's own copy of a claim.
 pub const PRIVATE_PATHS: &str = "tenon.dev/private-paths";
@@ -28,9 +28,25 @@ impl Pod {
 
     /// Like [`Pod::claims`], but the mounts that get a clean copy do not count.
     pub fn claims_beside_clean_copies(&self) -> BTreeMap<&str, ClaimAccess> {
+        self.claims_without(&self.clean_copies())
+    }
+
+    /// Returns the path of a directory of the user that a container can change.
+    pub fn find_written_directory(&self) -> Option<&str> {
+        let copied = self.clean_copies();
+        let writable = all_mounts(self)
+            .filter(|mount| !mount.read_only && !copied.iter().any(|copy| copy.has_mount(mount)));
+        let writable: BTreeSet<&str> = writable.map(|mount| mount.name.as_str()).collect();
+        let volumes = self.volumes.iter().filter(|volume| writable.contains(volume.name.as_str()));
+        volumes
+            .filter_map(|volume| volume.csi.as_ref())
+            .find(|csi| csi.driver == DIRECTORY_DRIVER && csi.read_only != Some(true))
+            .map(|csi| csi.volume_attributes.get("path").map_or("/", String::as_str))
+    }
+
+    fn clean_copies(&self) -> Vec<CopiedWorkspace> {
         let names = requested_names(self).into_iter().take(MAX_CLEAN_COPIES);
-        let copied: Vec<_> = names.filter_map(|name| find_workspace(self, name).ok()).collect();
-        self.claims_without(&copied)
+        names.filter_map(|name| find_workspace(self, name).ok()).collect()
     }
 
     /// Returns the patterns in [`PRIVATE_PATHS`], which are separated by commas or lines. A checkout

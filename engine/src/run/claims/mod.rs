@@ -7,12 +7,14 @@
 //! | only gets a clean copy | likewise | none |
 //! | any other, or if the claim has no complete snapshot | the home of the claim | become its next snapshot |
 //!
-//! A reader that runs on the home of a claim needs no copy.
+//! A reader that runs on the home of a claim needs no copy. The changes of an interrupted attempt do not
+//! count; see [`restarts`].
 
 mod dependencies;
 mod loans;
 mod merges;
 mod placement;
+mod restarts;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,11 +24,12 @@ use super::Run;
 use crate::claims::{Claim, ClaimUse, DirectoryKind, Files, Writer};
 use crate::report::{Outcome, Report, Transfer, WorkspaceUse};
 use crate::shared::{ClaimChange, SharedClaims};
-use crate::taskrun::{AttemptChange, TaskRunOutcome, TaskRunState};
+use crate::taskrun::{AttemptChange, AttemptPhase, TaskRunOutcome, TaskRunState};
 use crate::{AttemptId, Engine, RunId};
 pub(crate) use dependencies::PossibleWriters;
 pub(super) use merges::StartFiles;
 pub(crate) use placement::ChosenDirectories;
+pub(crate) use restarts::Interruption;
 
 /// The reason with which agents end an attempt if they cannot restore one of its claims.
 const RESTORE_FAILURE: &str = "infra/workspace-restore";
@@ -44,9 +47,17 @@ pub(crate) struct EndedUse {
     /// Whether later tasks can depend on the written files. This is false if the attempt will run
     /// again.
     pub(crate) counts: bool,
+    /// The claims in whose home the attempt may have left changes that do not count.
+    pub(crate) dirtied: BTreeSet<String>,
+    interruption: Option<Interruption>,
 }
 
 impl Run {
+    /// Returns whether an attempt only starts again if its changes can be undone.
+    fn discards_interrupted_changes(&self) -> bool {
+        self.header.has_rules_of_generation_18() && !self.materials.delegated
+    }
+
     /// Returns how a Pod of this run uses each of its claims.
     pub(crate) fn claim_accesses<'a>(&self, pod: &'a Pod) -> BTreeMap<&'a str, ClaimAccess> {
         if self.header.has_rules_of_generation_17() {
@@ -84,13 +95,28 @@ impl Run {
 
     /// Reads from the last report of an agent what the attempt has done with its claims. Completes the
     /// report with the snapshot of each copy, which the agent omits if it has reused a directory.
+    /// Removes the snapshots of an interrupted attempt.
     pub(super) fn read_ended_use(&mut self, index: usize, report: &mut Report) -> Option<EndedUse> {
-        let Report::Ended { workspaces, outcome, .. } = report else { return None };
+        let Report::Ended { time, workspaces, outcome, .. } = report else { return None };
         let task_run = &self.task_runs[index];
         let (pod, plan) = (task_run.pod()?, &task_run.attempt.claims);
-        let counts = has_worked(task_run, outcome);
+        let is_interrupted =
+            self.discards_interrupted_changes() && task_run.is_interrupted_by(outcome, *time);
+        // The files of a cancelled attempt count, even if its agent is drained at the same time.
+        if is_interrupted && task_run.attempt.stopping.is_none() {
+            workspaces.retain_mut(|used| {
+                (used.saved, used.message) = (None, None);
+                used.restored.is_some()
+            });
+        }
+        let counts = !is_interrupted && has_worked(task_run, outcome);
+        let interruption =
+            is_interrupted.then(|| Interruption::of(task_run, outcome, self.latest())).flatten();
+        let dirtied = (plan.bases.keys())
+            .filter(|name| interruption.is_some() && saved_snapshot(workspaces, name).is_none());
         let (written, provided, layers) = Default::default();
-        let mut ended = EndedUse { written, provided, layers, uses: workspaces.clone(), counts };
+        let (dirtied, uses) = (dirtied.cloned().collect(), workspaces.clone());
+        let mut ended = EndedUse { written, provided, layers, uses, counts, dirtied, interruption };
         for (name, access) in self.claim_accesses(pod) {
             if let Some(copy) = plan.copies.get(name) {
                 let start = plan.starts.get(name).filter(|_| access.writes);
@@ -125,6 +151,16 @@ impl Run {
         ended.counts &= change != AttemptChange::None;
         let namespace = &self.header.namespace;
         self.claims.record_end(namespace, &ended.written, &ended.uses, ended.counts);
+        for name in &ended.dirtied {
+            if let Some(claim) = self.claims.get_mut(namespace, name) {
+                claim.is_dirty = true;
+            }
+        }
+        if let Some(interruption) = ended.interruption.take()
+            && self.task_runs[index].attempt.phase == AttemptPhase::Waiting
+        {
+            self.interruptions.insert(index, interruption);
+        }
         for name in &ended.provided {
             let Some(claim) = self.claims.get_mut(namespace, name) else { continue };
             claim.confirm_move();
@@ -197,15 +233,11 @@ impl Run {
 /// Returns whether an attempt has worked with its files, and was not interrupted by an
 /// infrastructure failure.
 fn has_worked(task_run: &TaskRunState, outcome: &Outcome) -> bool {
-    let attempt = &task_run.attempt;
     match outcome {
         Outcome::Infra { .. } => false,
         // The agent has applied the changes of a candidate.
         Outcome::Known => task_run.compares_inputs(),
-        _ => {
-            attempt.steps.iter().any(|step| step.started.is_some())
-                || attempt.sidecars.iter().any(|sidecar| sidecar.started.is_some())
-        }
+        _ => task_run.has_started_containers(),
     }
 }
 

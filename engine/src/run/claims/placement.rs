@@ -1,6 +1,6 @@
 //! Where the claims of an attempt allow it to run, and the directories that it gets there.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::claims::{Claim, CopyRequest, Files};
@@ -23,6 +23,8 @@ pub(crate) struct ChosenDirectories {
     /// The claims of which it gets a copy, each with the snapshot.
     copies: Vec<(String, Option<String>)>,
     repairs: BTreeSet<String>,
+    /// The current files of the homes that it can change.
+    bases: BTreeMap<String, Files>,
 }
 
 impl Run {
@@ -47,7 +49,7 @@ impl Run {
         has_copy.then(|| claim.snapshot())
     }
 
-    fn has_lost(&self, shared: &SharedClaims, name: &str) -> bool {
+    pub(super) fn has_lost(&self, shared: &SharedClaims, name: &str) -> bool {
         let claim = shared.held(self.id(), &self.header.namespace, name);
         claim.is_some_and(|claim| claim.lost.is_some())
     }
@@ -168,6 +170,7 @@ impl Run {
         let mut chosen = ChosenDirectories::default();
         let Some(task_run) = self.task_run(task_run) else { return Some(chosen) };
         let (namespace, plan) = (&self.header.namespace, &task_run.attempt.claims);
+        let accesses = task_run.pod().map(|pod| self.claim_accesses(pod)).unwrap_or_default();
         for name in &task_run.requirements().claims {
             let claim = self.find_claim(shared, name);
             let at_home = claim.filter(|claim| claim.home == agent && claim.files != Files::None);
@@ -185,6 +188,12 @@ impl Run {
                     return None;
                 }
                 None => _ = chosen.own.insert(name.clone()),
+            }
+            if self.discards_interrupted_changes()
+                && accesses.get(&**name).is_some_and(|access| access.writes)
+            {
+                let files = claim.map(|claim| claim.files.clone());
+                chosen.bases.insert(name.clone(), files.unwrap_or_default());
             }
             let may_be_lost = plan.has_failed_restore || self.has_lost(shared, name);
             if may_be_lost && at_home.is_some() && self.header.has_rules_of_generation_17() {
@@ -219,7 +228,7 @@ impl Run {
         };
         let copies = chosen.copies.into_iter().map(take).collect();
         let plan = &mut self.task_runs[index].attempt.claims;
-        (plan.copies, plan.repairs) = (copies, chosen.repairs);
+        (plan.copies, plan.repairs, plan.bases) = (copies, chosen.repairs, chosen.bases);
     }
 
     /// Returns whether the previous home of a claim keeps its files until the new one has them.
