@@ -182,6 +182,17 @@ pub(super) fn can_provide_files(agent: &Agent, requirements: &Requirements) -> b
         || requirements.near.as_ref().is_none_or(|near| *near == agent.name)
 }
 
+/// Returns whether an agent gets an attempt although it lacks disk space. It has the only copy of the
+/// run's files, and can only delete them when the run has ended. It runs one such attempt at a time.
+fn must_run_on_full_disk(agent: &Agent, requirements: &Requirements) -> bool {
+    is_idle_with_full_disk(agent) && requirements.unsaved && requirements.shared.is_empty()
+}
+
+/// Returns whether only a lack of disk space keeps an idle agent from accepting attempts.
+pub(super) fn is_idle_with_full_disk(agent: &Agent) -> bool {
+    matches!(agent.closed, Some(UnavailableReason::Disk { .. })) && agent.used.attempts == 0
+}
+
 /// Checks whether the attempt would fit on the agent if the agent were idle.
 pub(super) fn check_idle_agent(
     agent: &Agent,
@@ -195,7 +206,7 @@ pub(super) fn check_idle_agent(
     if !can_provide_files(agent, requirements) {
         return Err(PlacementObstacle::Restore);
     }
-    if let Some(closed) = agent.closed {
+    if let Some(closed) = agent.closed.filter(|_| !must_run_on_full_disk(agent, requirements)) {
         return Err(PlacementObstacle::Closed(closed));
     }
     let demand = requirements.usage();

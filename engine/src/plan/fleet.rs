@@ -51,7 +51,7 @@ impl Fleet {
         let is_open = |it: &Agent| {
             it.closed.is_none() && (it.used.attempts < it.slots || fit::is_cluster_agent(it))
         };
-        self.agents.iter().any(is_open)
+        self.agents.iter().any(|agent| is_open(agent) || fit::is_idle_with_full_disk(agent))
     }
 
     /// Adds or replaces an agent.

@@ -134,6 +134,7 @@ fn attempts() -> impl Strategy<Value = Vec<WaitingAttempt>> {
                     home: agent(false),
                     apart: None,
                     unsaved: false,
+                    unsaved_on: BTreeSet::new(),
                     near: agent(true).filter(|_| claim.is_some()),
                     cpu_millis,
                     memory_bytes,
