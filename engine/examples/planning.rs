@@ -155,7 +155,13 @@ fn waiting(index: u64, random: &mut Random) -> WaitingAttempt {
     let attempt =
         AttemptId { run, task_run: format!("run-{index}-build"), attempt: 1, placement: 1 };
     let since = NOW.plus_millis(-i64::try_from(random.below(600_000)).unwrap_or(0));
-    WaitingAttempt { attempt, since, not_before: since, requirements: Arc::new(requirements) }
+    WaitingAttempt {
+        attempt,
+        since,
+        not_before: since,
+        head_start: None,
+        requirements: Arc::new(requirements),
+    }
 }
 
 fn millis(began: Instant) -> f64 {

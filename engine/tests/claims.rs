@@ -387,10 +387,12 @@ fn schedule(seed: u64) -> u64 {
         for work in sim.engine.pending_work() {
             match work {
                 Work::Place { attempt, since, not_before, requirements } => {
+                    let head_start = sim.engine.head_start(attempt.run);
                     waiting.push(WaitingAttempt {
                         attempt,
                         since,
                         not_before,
+                        head_start,
                         requirements,
                     });
                 }

@@ -127,7 +127,14 @@ impl ClaimTest {
         for run in runs {
             for work in self.engine.pending_work_of(id(*run)) {
                 if let Work::Place { attempt, since, not_before, requirements } = work {
-                    self.board.wait(WaitingAttempt { attempt, since, not_before, requirements });
+                    let head_start = self.engine.head_start(attempt.run);
+                    self.board.wait(WaitingAttempt {
+                        attempt,
+                        since,
+                        not_before,
+                        head_start,
+                        requirements,
+                    });
                 }
             }
         }

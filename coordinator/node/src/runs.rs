@@ -301,6 +301,11 @@ impl Handle {
         self.explain_run_with(run, |explanation| self.add_quota_holders(explanation))
     }
 
+    /// Returns the advantage in the queue that the tasks of a run have because it has begun.
+    pub fn head_start(&self, run: RunId) -> Option<tenon_engine::plan::HeadStart> {
+        self.query_blocking(move |it| it.replica().engine().head_start(run)).flatten()
+    }
+
     /// Explains a run. `complete` adds details if this node has no explanations from a scheduler.
     fn explain_run_with(
         &self,

@@ -2,8 +2,8 @@
 //! to the same decisions.
 //!
 //! The scheduler takes attempts from a queue ([`queue`]). Namespaces take turns. Within a
-//! namespace, attempts with a higher priority or a longer waiting time come first. For each
-//! attempt, the scheduler finds the agents that meet the hard constraints ([`fit`]), and then
+//! namespace, attempts with a higher priority or a longer waiting time come first, and runs that have
+//! begun keep their place. For each attempt, the scheduler finds the agents that meet the hard constraints ([`fit`]), and then
 //! chooses the best one: by the preferences of the Pod, the images and cached directories that the
 //! agent already has, and the load.
 //!
@@ -32,7 +32,9 @@ use crate::{AttemptId, Time, codes};
 pub use affinity::{Expression, Preference, Term, preferences, required_terms};
 pub use board::{FILE_AFFINITY_MS, RESERVATION_DELAY_MS, Scheduler, StoreState};
 pub use fit::PlacementObstacle;
-pub use queue::{Claimant, PRIORITY_POINT_MS, QueuePosition, in_turns, turn};
+pub use queue::{
+    Claimant, HEAD_START_MS, HeadStart, PRIORITY_POINT_MS, QueuePosition, in_turns, turn,
+};
 pub use taints::{Effect, Taint, Toleration, tolerations};
 
 /// How the scheduler chooses between agents that are equally suitable for an attempt.
@@ -157,6 +159,8 @@ pub struct WaitingAttempt {
     /// The earliest time at which the attempt can be assigned to an agent. It is later than `since`
     /// if the attempt has to wait after an infrastructure failure.
     pub not_before: Time,
+    /// Set if the attempt's run has begun.
+    pub head_start: Option<HeadStart>,
     /// The properties that an agent must have to run the attempt.
     pub requirements: Arc<Requirements>,
 }

@@ -1,9 +1,9 @@
 //! The queue of waiting attempts.
 //!
 //! **Order within a namespace.** Each point of priority counts like an additional waiting time of
-//! [`PRIORITY_POINT_MS`]. The attempt with the longest total time comes first. An attempt can
-//! therefore only be overtaken by attempts that arrive within the next 100 minutes, and never waits
-//! forever.
+//! [`PRIORITY_POINT_MS`]. The attempt with the longest total time comes first. A run that has
+//! begun keeps its place for its later attempts ([`HeadStart`]), so that few runs have files on agents at
+//! a time. Both advantages are limited, and no attempt waits forever.
 //!
 //! **Order of namespaces.** Namespaces take turns by deficit round robin. Each namespace receives
 //! one credit per turn. An attempt costs one credit for each requested CPU, but at least 1 and at
@@ -13,6 +13,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
+
 use super::WaitingAttempt;
 use crate::work::Requirements;
 use crate::{AttemptId, RunId, Time};
@@ -20,6 +22,27 @@ use crate::{AttemptId, RunId, Time};
 /// The head start in the queue that each priority point gives an attempt, in milliseconds of
 /// waiting time.
 pub const PRIORITY_POINT_MS: i64 = 60_000;
+
+/// How long a run keeps its place in the queue after its first placement, in milliseconds.
+pub const HEAD_START_MS: i64 = 300_000;
+
+/// The first placement of a run, which determines the place of its later attempts in the queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HeadStart {
+    /// The time at which the placed attempt began to wait.
+    pub since: Time,
+    /// The time of the placement.
+    pub placed: Time,
+}
+
+impl HeadStart {
+    /// Returns the time from which an attempt counts as waiting, if it really waits from `since`. For
+    /// [`HEAD_START_MS`] this is the time of the run's first attempt. Then it advances with the clock.
+    pub fn backdate(self, since: Time) -> Time {
+        let overrun = since.0.saturating_sub(self.placed.plus_millis(HEAD_START_MS).0).max(0);
+        since.min(self.since.plus_millis(overrun))
+    }
+}
 
 /// Returns the sort key of an attempt in the queue of its namespace. The attempt with the lowest
 /// value comes first.
@@ -40,9 +63,15 @@ pub struct QueuePosition {
 pub(super) type QueueKey = (i64, Arc<AttemptId>);
 
 impl WaitingAttempt {
+    fn turn(&self) -> i64 {
+        let since =
+            self.head_start.map_or(self.since, |head_start| head_start.backdate(self.since));
+        turn(self.requirements.priority, since)
+    }
+
     /// Returns the position of this attempt in the queue of its namespace.
     pub(super) fn queue_key(&self) -> QueueKey {
-        (turn(self.requirements.priority, self.since), Arc::new(self.attempt.clone()))
+        (self.turn(), Arc::new(self.attempt.clone()))
     }
 }
 
@@ -159,7 +188,7 @@ impl Queue {
     /// Adds an attempt to the queue of its namespace.
     fn enqueue(&mut self, id: &Arc<AttemptId>, waiting: &WaitingAttempt) {
         let requirements = waiting.requirements.clone();
-        let place = (turn(requirements.priority, waiting.since), id.clone());
+        let place = (waiting.turn(), id.clone());
         let namespace = requirements.namespace.as_str();
         if !self.lanes.contains_key(namespace) {
             self.lanes.insert(namespace.into(), NamespaceQueue::default());
@@ -184,7 +213,7 @@ impl Queue {
         let requirements = &waiting.requirements;
         let namespace = requirements.namespace.as_str();
         if let Some(lane) = self.lanes.get_mut(namespace) {
-            let place = (turn(requirements.priority, waiting.since), id);
+            let place = (waiting.turn(), id);
             lane.remove(&place, requirements);
             if lane.len == 0 {
                 self.lanes.remove(namespace);
@@ -216,7 +245,7 @@ impl Queue {
         let Some((id, it)) = self.waiting.get_key_value(attempt) else {
             return QueuePosition { ahead: 0, waiting };
         };
-        let place = (turn(it.requirements.priority, it.since), id.clone());
+        let place = (it.turn(), id.clone());
         let lane = self.lanes.get(it.requirements.namespace.as_str());
         let shapes = lane.into_iter().flat_map(|lane| lane.by_shape.values());
         let ahead = shapes.map(|places| places.range(..&place).count()).sum();

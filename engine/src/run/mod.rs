@@ -49,6 +49,7 @@ use crate::event_buffer::{EventBuffer, EventHeader};
 use crate::origin::MAIN_BRANCH_LABEL;
 use crate::outcome::RunOutcome;
 use crate::pipeline::{Child, PipelineState};
+use crate::plan::HeadStart;
 use crate::policy::RunPolicy;
 use crate::resolved::ResolvedReference;
 use crate::shared::ClaimChange;
@@ -169,6 +170,9 @@ pub(crate) struct Run {
     /// TaskRun.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) interruptions: BTreeMap<usize, Interruption>,
+    /// Set when the first attempt of a run of generation 18 gets an agent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    head_start: Option<HeadStart>,
     /// The copies of reserved claims that the run may only read, each with the reserving repository.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) read_only_copies: BTreeMap<String, String>,
@@ -289,6 +293,9 @@ impl Run {
         let current = attempt.number == id.attempt && attempt.placement == id.placement;
         if !current || attempt.phase != AttemptPhase::Waiting {
             return;
+        }
+        if run.head_start.is_none() && run.header.has_rules_of_generation_18() {
+            run.head_start = Some(HeadStart { since: attempt.start.unwrap_or(now), placed: now });
         }
         if !run.agents.contains(agent) {
             run.agents.insert(agent.to_owned());

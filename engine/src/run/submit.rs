@@ -231,6 +231,7 @@ impl Run {
             held_as_text: None,
             planned_task_runs: 0,
             interruptions: BTreeMap::new(),
+            head_start: None,
             pods: super::PodSizes::default(),
             is_delayed: false,
             unresolved: None,

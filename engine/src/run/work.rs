@@ -3,10 +3,11 @@
 
 use super::Run;
 use crate::event_buffer::EventBuffer;
+use crate::plan::HeadStart;
 use crate::shared::SharedClaims;
 use crate::taskrun::AttemptPhase;
 use crate::work::{Usage, Work};
-use crate::{AttemptId, RunId, Time};
+use crate::{AttemptId, Engine, RunId, Time};
 
 impl Run {
     /// Returns the next time at which a timeout of the run expires.
@@ -95,5 +96,15 @@ impl Run {
         let rerun = self.materials.rerun.as_ref();
         let claims = rerun.and_then(|rerun| rerun.claims.as_ref());
         claims.map_or(self.id(), |claims| claims.run)
+    }
+}
+
+impl Engine {
+    /// Returns the advantage in the queue that the attempts of a run have because it has begun. A nested
+    /// run continues the work of its parent, and has the same advantage.
+    pub fn head_start(&self, run: RunId) -> Option<HeadStart> {
+        let run = self.runs.get(&run)?;
+        let parent = run.header.parent_run().and_then(|parent| self.runs.get(&parent));
+        parent.and_then(|parent| parent.head_start).or(run.head_start)
     }
 }

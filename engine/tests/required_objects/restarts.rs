@@ -233,3 +233,12 @@ fn a_local_run_cannot_undo_changes_to_its_shared_workspaces_and_directories() {
         }
     }
 }
+
+#[test]
+fn a_run_keeps_its_place_in_the_queue_from_its_first_placement() {
+    let mut cluster = Cluster::default();
+    cluster.submit(1, run_of(template(), &[writer("a", &[])]));
+    assert_eq!(cluster.engine.head_start(id(1)), None);
+    cluster.place(1, "a", "x");
+    assert_eq!(cluster.engine.head_start(id(1)).unwrap().backdate(NOW.plus_millis(9_000)), NOW);
+}

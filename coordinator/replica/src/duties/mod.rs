@@ -353,6 +353,7 @@ impl LeaderDuties {
         let (mut waiting, mut custom) = (Vec::new(), Vec::new());
         // A run that is already postponed in this pass has not been loaded yet.
         let must_wait = self.lacks_index(run) || self.pass_budget.postponed.contains(&run);
+        let head_start = engine.head_start(run);
         for work in engine.pending_work_of(run) {
             match work {
                 Work::Place { .. } | Work::Start { .. } | Work::Custom { .. } if must_wait => {}
@@ -377,7 +378,13 @@ impl LeaderDuties {
                         Arc::make_mut(&mut requirements).store_use =
                             engine.store_use(&attempt, self.saves_claims);
                     }
-                    waiting.push(WaitingAttempt { attempt, since, not_before, requirements });
+                    waiting.push(WaitingAttempt {
+                        attempt,
+                        since,
+                        not_before,
+                        head_start,
+                        requirements,
+                    });
                 }
                 Work::Start { attempt, agent } => self.start_attempt(engine, attempt, &agent, out),
                 Work::Stop { attempt, agent, reason } => {

@@ -157,7 +157,7 @@ fn collect_waiting(node: &Handle, caller: &Caller, until: Instant) -> Result<Que
             continue;
         }
         let origin = WaitingOrigin::of(&run);
-        let mut warning = None;
+        let (mut warning, mut head_start) = (None, None);
         let mut approvals =
             if tasks.iter().any(is_custom) { find_approvals(node, id)? } else { BTreeMap::new() };
         let pending =
@@ -198,9 +198,11 @@ fn collect_waiting(node: &Handle, caller: &Caller, until: Instant) -> Result<Que
             if waits_for == "agent" {
                 waiting.priority = Some(task.priority);
                 let priority = u8::try_from(task.priority).unwrap_or(u8::MAX);
+                let since = parse_time(&waiting.since);
+                let head_start = head_start.get_or_insert_with(|| node.head_start(id));
                 claimants.push(Claimant {
                     namespace: run.namespace.clone(),
-                    turn: turn(priority, parse_time(&waiting.since)),
+                    turn: turn(priority, head_start.map_or(since, |start| start.backdate(since))),
                     cpu_millis: task.cpu_millis,
                 });
                 unplaced.push(waiting);

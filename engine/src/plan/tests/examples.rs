@@ -329,6 +329,33 @@ fn priority_counts_like_additional_waiting_time() {
 }
 
 #[test]
+fn a_run_that_has_begun_keeps_its_place_for_a_limited_time() {
+    let minute = |minute: i64| Time(minute * 60_000);
+    let new = |run: u128, since: i64, priority: u8| WaitingAttempt {
+        since: minute(since),
+        ..waiting(run, Requirements { priority, ..needs() })
+    };
+    // Run 9 was the first of a backlog, and has got its first agent after an hour.
+    let head_start = Some(HeadStart { since: minute(0), placed: minute(60) });
+    for (since, expected) in [(61, [3, 9, 1, 2]), (65, [3, 9, 1, 2]), (67, [3, 1, 9, 2])] {
+        let begun = WaitingAttempt { head_start, ..new(9, since, 0) };
+        let attempts = vec![new(1, 1, 0), new(2, 5, 0), new(3, 30, 31), begun];
+        let plan = plan(&snapshot(vec![agent("a", 4, 0)], attempts));
+        assert!(placed(&plan).into_iter().map(|(run, _)| run).eq(expected), "{since}");
+    }
+}
+
+#[test]
+fn a_full_disk_with_the_only_copy_of_a_workspace_runs_one_of_its_tasks_at_a_time() {
+    let closed = Some(UnavailableReason::Disk { free: 1, floor: 2 });
+    let at_home = |unsaved| Requirements { home: Some("a".to_owned()), unsaved, ..needs() };
+    let attempts = [needs(), at_home(false), at_home(true), at_home(true)];
+    let attempts = (1..).zip(attempts).map(|(run, needs)| waiting(run, needs)).collect();
+    let plan = plan(&snapshot(vec![Agent { closed, ..agent("a", 4, 0) }], attempts));
+    assert_eq!(placed(&plan), [(3, "a")]);
+}
+
+#[test]
 fn namespaces_take_turns_by_requested_cpu() {
     let attempt = |run: u128, namespace: &str, cpu_millis: u64| {
         let namespace = namespace.to_owned();

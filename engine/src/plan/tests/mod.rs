@@ -20,7 +20,13 @@ fn waiting(run: u128, requirements: Requirements) -> WaitingAttempt {
     let run = RunId(ulid::Ulid(run));
     let attempt = AttemptId { run, task_run: "t".to_owned(), attempt: 1, placement: 1 };
     let since = Time(0);
-    WaitingAttempt { attempt, since, not_before: since, requirements: Arc::new(requirements) }
+    WaitingAttempt {
+        attempt,
+        since,
+        not_before: since,
+        head_start: None,
+        requirements: Arc::new(requirements),
+    }
 }
 
 fn needs() -> Requirements {
