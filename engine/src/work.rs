@@ -149,6 +149,10 @@ pub struct Requirements {
     /// a PersistentVolumeClaim's files.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unsaved: bool,
+    /// The agents that have the only copy of a claim of the attempt's run. They can only free that
+    /// space when the run has ended, and therefore take its attempts even if their disks are nearly full.
+    #[serde(skip)]
+    pub unsaved_on: BTreeSet<String>,
     /// The preferred agent, which already has the files of the attempt's PersistentVolumeClaim.
     /// After `affinity_to_files`, any other agent may run the attempt. An empty name means that no agent
     /// has the files and they must be restored from a snapshot.

@@ -182,10 +182,10 @@ pub(super) fn can_provide_files(agent: &Agent, requirements: &Requirements) -> b
         || requirements.near.as_ref().is_none_or(|near| *near == agent.name)
 }
 
-/// Returns whether an agent gets an attempt although it lacks disk space. It has the only copy of the
-/// run's files, and can only delete them when the run has ended. It runs one such attempt at a time.
+/// Returns whether an agent gets an attempt although it lacks disk space. It runs one such attempt at a
+/// time; see [`Requirements::unsaved_on`].
 fn must_run_on_full_disk(agent: &Agent, requirements: &Requirements) -> bool {
-    is_idle_with_full_disk(agent) && requirements.unsaved && requirements.shared.is_empty()
+    is_idle_with_full_disk(agent) && requirements.unsaved_on.contains(&agent.name)
 }
 
 /// Returns whether only a lack of disk space keeps an idle agent from accepting attempts.

@@ -450,6 +450,7 @@ fn requirements_of(plan: &Plan, priority: u8) -> Requirements {
         home: None,
         apart: None,
         unsaved: false,
+        unsaved_on: BTreeSet::new(),
         near: None,
         affinity_to_files: FileAffinity::default(),
         saves_layers: false,

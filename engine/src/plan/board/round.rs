@@ -164,7 +164,9 @@ impl Scheduler {
         }
         let warm = self.warm_agents.get(attempt).map(Vec::as_slice);
         let found = self.fleet.choose(&requirements, warm, &self.reserved, &mut wave.candidates);
-        found.map(str::to_owned)
+        let mut with_only_copy = requirements.unsaved_on.iter().map(String::as_str);
+        let last_resort = || with_only_copy.find(|name| self.can_run(name, attempt, &requirements));
+        found.or_else(last_resort).map(str::to_owned)
     }
 
     /// Returns whether an agent can run an attempt now.

@@ -348,11 +348,13 @@ fn a_run_that_has_begun_keeps_its_place_for_a_limited_time() {
 #[test]
 fn a_full_disk_with_the_only_copy_of_a_workspace_runs_one_of_its_tasks_at_a_time() {
     let closed = Some(UnavailableReason::Disk { free: 1, floor: 2 });
-    let at_home = |unsaved| Requirements { home: Some("a".to_owned()), unsaved, ..needs() };
-    let attempts = [needs(), at_home(false), at_home(true), at_home(true)];
-    let attempts = (1..).zip(attempts).map(|(run, needs)| waiting(run, needs)).collect();
-    let plan = plan(&snapshot(vec![Agent { closed, ..agent("a", 4, 0) }], attempts));
-    assert_eq!(placed(&plan), [(3, "a")]);
+    for home in [None, Some("a".to_owned())] {
+        let saved = Requirements { home, ..needs() };
+        let unsaved = Requirements { unsaved_on: ["a".to_owned()].into(), ..saved.clone() };
+        let attempts = vec![waiting(1, saved), waiting(2, unsaved.clone()), waiting(3, unsaved)];
+        let plan = plan(&snapshot(vec![Agent { closed, ..agent("a", 4, 0) }], attempts));
+        assert_eq!(placed(&plan), [(2, "a")]);
+    }
 }
 
 #[test]

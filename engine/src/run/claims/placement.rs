@@ -68,11 +68,19 @@ impl Run {
         let limits_hosts = task_run.pod().is_some_and(|pod| self.limits_hosts_of(pod));
         let restricts_steps = task_run.pod().is_some_and(restricts_steps);
         let reads_files = crate::artifacts::has_artifacts_or_reports(task_run);
-        if of_pod.claims.is_empty() && !limits_hosts && !restricts_steps && !reads_files {
+        let unsaved = self.claims.by_name().filter(|(_, claim)| claim.files == Files::AtHome);
+        let unsaved_on: BTreeSet<String> = unsaved.map(|(_, claim)| claim.home.clone()).collect();
+        let has_no_files = of_pod.claims.is_empty() && unsaved_on.is_empty();
+        if has_no_files && !limits_hosts && !restricts_steps && !reads_files {
             return of_pod.clone();
         }
-        let mut needs =
-            Requirements { limits_hosts, restricts_steps, reads_files, ..of_pod.as_ref().clone() };
+        let mut needs = Requirements {
+            unsaved_on,
+            limits_hosts,
+            restricts_steps,
+            reads_files,
+            ..of_pod.as_ref().clone()
+        };
         let (mut own, mut copied) = (Vec::new(), Vec::new());
         for name in &of_pod.claims {
             let claim = self.find_claim(shared, name);
