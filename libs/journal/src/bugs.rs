@@ -49,11 +49,15 @@ pub enum Bug {
     DropMergedLayers,
     /// A merge does not report its conflicts.
     IgnoreConflict,
+    /// All runs get the rules of generation 17, which keep the changes of an interrupted attempt.
+    KeepInterruptedChanges,
+    /// An agent with a full disk keeps the workspaces that no task uses.
+    KeepIdleWorkspaces,
 }
 
 impl Bug {
     /// All deliberate bugs.
-    pub const ALL: [Bug; 20] = [
+    pub const ALL: [Bug; 22] = [
         Bug::SkipLogSync,
         Bug::SkipStateSync,
         Bug::ForgetVote,
@@ -74,6 +78,8 @@ impl Bug {
         Bug::ReuseChangedCopy,
         Bug::DropMergedLayers,
         Bug::IgnoreConflict,
+        Bug::KeepInterruptedChanges,
+        Bug::KeepIdleWorkspaces,
     ];
 }
 

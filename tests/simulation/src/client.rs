@@ -150,7 +150,7 @@ impl World {
                 // Within a schedule, the same key and request always describe the same run.
                 let of_body = hash_of((self.seed, number, body));
                 let mut random = tenon_journal::disk::sim::Random::new(of_body);
-                let shares = self.has_shared_claims();
+                let shares = crate::shared::has_shared_claims(self.seed);
                 let (mut submission, pending) = random_run(&mut random, &key, body, shares);
                 if self.settings.executors {
                     use_custom(&mut random, &mut submission);
@@ -251,6 +251,7 @@ impl World {
                 let id = u128::from(self.random.draw()) << 16 | u128::from(attempt);
                 submission.run_id = RunId(ulid_of(time.0, id));
                 self.add_origin(&mut submission);
+                self.oracle.restarts.add_run(&submission);
                 if submission.to_resolve {
                     self.unresolved.insert(submission.run_id, submission.clone());
                 }

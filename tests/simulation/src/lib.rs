@@ -27,6 +27,7 @@ mod queue;
 mod quiet;
 mod references;
 mod repositories;
+pub mod restarts;
 mod secrets;
 pub mod settings;
 mod shared;
@@ -84,6 +85,10 @@ pub struct Counts {
     pub moved: u64,
     /// Claims that were moved back to an agent that still had an old directory of them.
     pub returned: u64,
+    /// Attempts that started again after they had written to a claim.
+    pub undone: u64,
+    /// Directories that agents have deleted because of a full disk.
+    pub evicted: u64,
     /// Attempts that found files of another run in a claim.
     pub inherited: u64,
     pub files: FileCounts,
@@ -113,6 +118,8 @@ impl Counts {
         self.restored += other.restored;
         self.moved += other.moved;
         self.returned += other.returned;
+        self.undone += other.undone;
+        self.evicted += other.evicted;
         self.inherited += other.inherited;
         self.files.add(&other.files);
         self.taken += other.taken;
@@ -160,6 +167,8 @@ pub fn run(seed: u64, choice: &Choice, words: TraceDetail) -> Outcome {
         restored: world.oracle.restored,
         moved: world.oracle.moved,
         returned: world.oracle.returned,
+        undone: world.oracle.undone,
+        evicted: world.oracle.evicted,
         inherited: world.oracle.shared.inherited,
         files: world.oracle.file_counts,
         taken: world.oracle.equals.taken,

@@ -79,6 +79,7 @@ pub struct Oracle {
     pub file_counts: FileCounts,
     /// The state of the claims that several runs share.
     pub shared: Watch,
+    pub restarts: crate::restarts::RestartWatch,
     /// The origins of runs.
     pub origins: crate::origins::OriginWatch,
     /// The cached directories of tasks.
@@ -116,6 +117,8 @@ pub struct Oracle {
     pub moved: u64,
     pub restored: u64,
     pub returned: u64,
+    pub undone: u64,
+    pub evicted: u64,
     /// The names of agents that were unavailable at some time.
     pub lost_agents: BTreeSet<String>,
 }

@@ -43,8 +43,13 @@ pub fn identity(attempt: &AttemptId, used: &ClaimUse) -> RunId {
     if owner == attempt.run || used.kind() == Kind::Copy {
         return attempt.run;
     }
-    // Each location of a claim has its own ID.
-    RunId(ulid::Ulid(owner.0.0 - u128::from(used.moves)))
+    // Each location of a claim has its own ID, which only differs in the lower 40 bits.
+    RunId(ulid::Ulid(owner.0.0 >> 40 << 40))
+}
+
+/// Returns whether runs can share claims in the simulation with this seed.
+pub fn has_shared_claims(seed: u64) -> bool {
+    hash_of((seed, "claims that outlive runs")).is_multiple_of(2)
 }
 
 impl Oracle {
@@ -110,14 +115,9 @@ impl Oracle {
 }
 
 impl World {
-    /// Returns whether runs can share claims in this simulation.
-    pub fn has_shared_claims(&self) -> bool {
-        hash_of((self.seed, "claims that outlive runs")).is_multiple_of(2)
-    }
-
     /// Returns a random request to create or remove a claim, or `None`.
     pub fn ask_about_claims(&mut self) -> Option<ClientRequest> {
-        if !self.has_shared_claims() || self.phase == Phase::Healed {
+        if !has_shared_claims(self.seed) || self.phase == Phase::Healed {
             return None;
         }
         // All shared claims exist from the start.

@@ -13,7 +13,7 @@ use tenon_replica::metrics::Metrics;
 use tenon_replica::replica::PersistPoint;
 use tenon_replica::threads::raft_thread::RaftInput;
 
-use crate::agent::Agent;
+use crate::agent::{Agent, SmallDisk};
 use crate::client::Client;
 use crate::clocks::{ClockEvent, Clocks as WallClocks};
 use crate::duel::Duel;
@@ -208,7 +208,7 @@ impl World {
         // The first agent is never removed, and can save layers.
         let is_old = |index: usize| index > 0 && hash_of((seed, index, "old")).is_multiple_of(4);
         let agents = (0..settings.agents)
-            .map(|index| Agent::new(index, is_old(index), &mut random))
+            .map(|index| Agent::new(index, is_old(index), SmallDisk::choose(seed), &mut random))
             .collect();
         // The last client acts as the operator.
         let clients = (0..=settings.clients).map(|_| Client::default()).collect();

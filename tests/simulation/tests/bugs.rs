@@ -12,23 +12,32 @@ const SEEDS: u64 = 1000;
 fn last_successful_seed(bug: Bug) -> u64 {
     match bug {
         Bug::AcknowledgeEarly | Bug::ForgetVote | Bug::ShowBeforeCommit => 4,
-        Bug::OldSnapshot => 7,
+        Bug::KeepInterruptedChanges => 7,
+        Bug::KeepIdleWorkspaces => 10,
         Bug::ReplaceWithoutLease => 12,
         Bug::ShareCacheScope => 15,
+        Bug::OldSnapshot => 22,
+        Bug::StaleWorkspace => 26,
         Bug::CacheFailedTask => 48,
         Bug::TrustWallClock => 74,
         Bug::TrustKillResponse => 144,
-        Bug::StaleWorkspace => 147,
         _ => 0,
     }
 }
 
 fn is_caught(bug: Bug) {
+    is_caught_by(bug, None);
+}
+
+/// Searches for a seed with which a bug violates this invariant, or any if it is `None`.
+fn is_caught_by(bug: Bug, invariant: Option<&str>) {
     catch_panics();
     let _on = switch_on(bug);
     let first = last_successful_seed(bug);
     for seed in (first..SEEDS).chain(0..first) {
-        if let Some(violation) = run(seed, &Choice::default(), TraceDetail::None).violation {
+        if let Some(violation) = run(seed, &Choice::default(), TraceDetail::None).violation
+            && invariant.is_none_or(|name| name == violation.invariant)
+        {
             println!("{bug:?} is caught at seed {seed}: {violation}");
             return;
         }
@@ -134,4 +143,14 @@ fn a_merge_that_drops_its_layers_is_caught() {
 #[test]
 fn a_conflict_that_is_ignored_is_caught() {
     is_caught(Bug::IgnoreConflict);
+}
+
+#[test]
+fn a_restart_on_half_written_files_is_caught() {
+    is_caught_by(Bug::KeepInterruptedChanges, Some(tenon_simulation::restarts::INVARIANT));
+}
+
+#[test]
+fn idle_workspaces_that_fill_all_disks_are_caught() {
+    is_caught_by(Bug::KeepIdleWorkspaces, Some("everything ends"));
 }

@@ -12,6 +12,7 @@ use super::{Act, Live, Mount, SpooledReport, from_wire, to_wire};
 use crate::oracle::Violation;
 use crate::queue::{MS, Micros, SECOND};
 use crate::settings::pick;
+use crate::trace::hash_of;
 use crate::world::{Event, Phase, World};
 
 impl World {
@@ -52,6 +53,9 @@ impl World {
         let mut plan = self.make_up(&steps);
         if let Some(told) = &task.remembering {
             plan = self.as_remembered(&attempt, told, &pod, plan);
+        }
+        if self.phase == Phase::Chaos && mounts.iter().any(|mount| mount.access.writes()) {
+            interrupt_sometimes(&mut plan, hash_of((self.seed, &attempt)));
         }
         if let Some(outcome) = failure {
             plan.truncate(1);
@@ -235,6 +239,23 @@ impl World {
         let report = proto::Report { number, attempt, time_ms, what: Some(what) };
         state.reports.push_back(SpooledReport { report, lines });
         self.speak(agent);
+    }
+}
+
+/// Ends some attempts in the middle of their first step, when they have half-written files. The agent
+/// either loses the container, or stops the attempt and saves these files.
+fn interrupt_sometimes(plan: &mut VecDeque<(Micros, Act)>, choice: u64) {
+    let outcome = match choice % 12 {
+        0 => proto::ended::Outcome::Stopped(proto::Stopped {}),
+        1 => proto::ended::Outcome::Infra(proto::Infra {
+            reason: "infra/step-stopped".to_owned(),
+            message: "killed".to_owned(),
+        }),
+        _ => return,
+    };
+    if let Some(index) = plan.iter().position(|(_, act)| matches!(act, Act::StepEnds(_))) {
+        plan.truncate(index + 1);
+        plan[index].1 = Act::Ends(outcome);
     }
 }
 

@@ -25,6 +25,7 @@ use crate::world::{Phase, World};
 pub struct Directory {
     /// The version of the directory. An agent only uses it if the coordinator expects this version.
     moves: u64,
+    pub(super) is_copy: bool,
     files: Files,
     /// The files with which the directory was created. A layer contains the changes since then.
     restored: Files,
@@ -55,7 +56,7 @@ impl Mount {
         self.used.kind() == Kind::Copy
     }
 
-    fn key(&self) -> (String, String) {
+    pub(super) fn key(&self) -> (String, String) {
         (self.used.owner.clone(), self.used.name.clone())
     }
 }
@@ -109,7 +110,12 @@ impl World {
                     self.oracle.returned += u64::from(there.is_some());
                     self.oracle.restored += u64::from(matches!(used.from, Some(From::Snapshot(_))));
                 }
-                let directory = Directory { moves: used.moves, restored: files.clone(), files };
+                let directory = Directory {
+                    moves: used.moves,
+                    is_copy: mount.is_copy(),
+                    restored: files.clone(),
+                    files,
+                };
                 self.agents[agent].claims.insert(key.clone(), directory);
             }
             self.observe_directory(agent, attempt, mount)?;
@@ -126,6 +132,9 @@ impl World {
     ) -> Result<(), Violation> {
         let used = &mount.used;
         let files = self.agents[agent].claims[&mount.key()].files.clone();
+        self.oracle.restarts.check_start(attempt, &used.name, &files)?;
+        let previous = AttemptId { placement: attempt.placement - 1, ..attempt.clone() };
+        self.oracle.undone += u64::from(self.oracle.wrote.contains(&(previous, used.name.clone())));
         if mount.is_copy() {
             self.oracle.shared.owners.insert(used.owner.clone());
         } else {

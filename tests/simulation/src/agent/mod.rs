@@ -6,6 +6,7 @@
 
 mod attempts;
 mod claims;
+mod disk;
 mod farewell;
 mod lease;
 mod session;
@@ -20,6 +21,7 @@ use tenon_proto::agent::v1::report::What;
 use tenon_replica::SessionId;
 
 pub use self::claims::Mount;
+pub use self::disk::SmallDisk;
 use crate::oracle::Violation;
 use crate::queue::{MS, Micros, SECOND};
 use crate::settings::clock_rate;
@@ -36,6 +38,8 @@ pub struct Agent {
     kills: bool,
     /// Whether the agent has protocol 2, and therefore treats copies like homes.
     is_old: bool,
+    /// `None` if the disk has no limit.
+    disk: Option<SmallDisk>,
     /// The number of times that the agent's process was started.
     pub life: u64,
     pub is_on: bool,
@@ -113,13 +117,15 @@ enum Act {
 
 impl Agent {
     /// Creates an agent that is not running yet.
-    pub fn new(index: usize, is_old: bool, random: &mut Random) -> Agent {
+    pub fn new(index: usize, is_old: bool, disk: Option<SmallDisk>, random: &mut Random) -> Agent {
         Agent {
             name: format!("agent-{index}"),
             slots: 1 + random.below(4) as u32,
             rate: clock_rate(random),
             kills: random.one_in(4),
             is_old,
+            // Old agents never delete the directories of active runs.
+            disk: disk.filter(|_| !is_old),
             life: 0,
             is_on: false,
             is_gone: false,
@@ -170,6 +176,8 @@ impl Agent {
             runs: self.runs.iter().cloned().collect(),
             protocol: if self.is_old { 2 } else { 3 },
             said_at_ms: now / MS,
+            disk_free_bytes: self.free_space(),
+            disk_floor_bytes: self.disk.map_or(0, |disk| disk.floor),
             ..proto::Hello::default()
         }
     }

@@ -88,7 +88,7 @@ impl World {
             running.sessions.insert(id, (agent, session));
         }
         self.agents[agent].remote = Some((life, id));
-        self.tell_user(life, heartbeat(id, 1));
+        self.tell_user(life, heartbeat(id, 1, self.agents[agent].free_space()));
     }
 
     /// Sends a heartbeat of an agent, and schedules the next one.
@@ -102,9 +102,11 @@ impl World {
         state.beats.push(now);
         let number = state.beats.len() as u64;
         self.queue.after(every, Event::Beat(agent, session));
+        self.evict_directories(agent);
+        let heartbeat = heartbeat(id, number, self.agents[agent].free_space());
         match self.session_way(life.0, agent, session, false) {
             Some(delay) => {
-                self.queue.after(delay, Event::ToUser(life, Box::new(heartbeat(id, number))));
+                self.queue.after(delay, Event::ToUser(life, Box::new(heartbeat)));
             }
             None => self.break_session(agent),
         }
@@ -299,7 +301,8 @@ impl World {
     }
 }
 
-fn heartbeat(session: SessionId, number: u64) -> Input {
-    let heartbeat = Says::Heartbeat(proto::Heartbeat { number, ..Default::default() });
+fn heartbeat(session: SessionId, number: u64, disk_free_bytes: Option<u64>) -> Input {
+    let heartbeat =
+        Says::Heartbeat(proto::Heartbeat { number, disk_free_bytes, ..Default::default() });
     Input::Said { session, message: proto::AgentMessage { message: Some(heartbeat) } }
 }

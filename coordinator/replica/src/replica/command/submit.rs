@@ -265,6 +265,9 @@ impl Submit {
         let recent = RecentRun { record: record.into(), ranges, milestones, sealed, over: false };
         replica.index.recent().insert(run, recent);
         submission.origin.take_if(|_| bugs::is_on(bugs::Bug::IgnoreOrigin));
+        if bugs::is_on(bugs::Bug::KeepInterruptedChanges) {
+            submission.context.get_or_insert_default().generation = Some(CLAIM_COPIES);
+        }
         replica.apply_to_engine(
             index,
             tenon_engine::Command::Submit { time, submission },
