@@ -29,11 +29,6 @@ impl Filter {
         Filter(Some(Arc::new(includes)))
     }
 
-    /// Returns whether the filter can exclude entries.
-    pub(crate) fn is_set(&self) -> bool {
-        self.0.is_some()
-    }
-
     pub(crate) fn includes(&self, entry: &FoundEntry<'_>) -> bool {
         self.0.as_ref().is_none_or(|includes| includes(entry))
     }

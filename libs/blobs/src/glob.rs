@@ -40,7 +40,7 @@ pub const MAX_SEARCH_COST: Limit = Limit::count("a search", 1_000_000_000, "comp
 
 /// Counts the work of a search with patterns. One unit is the comparison of one byte.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct SearchCost(u64);
+pub struct SearchCost(pub(crate) u64);
 
 impl SearchCost {
     /// Adds other work of the search.

@@ -4,7 +4,6 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use crate::glob::{Globs, SearchCost, TooManyPatterns};
-use crate::save::join_path;
 
 /// Patterns for entries that a save leaves out. If several patterns match, the last one decides. If
 /// a directory is left out, its content is left out too.
@@ -69,17 +68,15 @@ impl Ignore {
         self.decide_bytes(path.as_os_str().as_bytes(), is_directory, cost)
     }
 
-    /// Returns whether the entry `name` is ignored. `dir` is the path of its parent, relative to
-    /// the saved directory.
+    /// Returns whether an entry is ignored. Its path is relative to the saved directory.
     pub(crate) fn leaves_out(
         &self,
-        dir: &[u8],
-        name: &[u8],
+        path: &Path,
         is_directory: bool,
         cost: &mut SearchCost,
     ) -> bool {
         !(self.rules.is_empty() && self.always_ignored.is_empty())
-            && self.decide_bytes(&join_path(dir, name), is_directory, cost) == Some(true)
+            && self.decide(path, is_directory, cost) == Some(true)
     }
 
     fn decide_bytes(&self, path: &[u8], is_directory: bool, cost: &mut SearchCost) -> Option<bool> {
@@ -151,10 +148,8 @@ mod tests {
         ] {
             let (path, is_directory) =
                 path.strip_suffix('/').map_or((path, false), |path| (path, true));
-            let (dir, name) = path.rsplit_once('/').unwrap_or(("", path));
             let found = Ignore::parse(patterns.as_bytes()).unwrap().leaves_out(
-                dir.as_bytes(),
-                name.as_bytes(),
+                Path::new(path),
                 is_directory,
                 &mut SearchCost::default(),
             );
@@ -165,7 +160,7 @@ mod tests {
     #[test]
     fn added_paths_are_literal_and_cannot_be_included_again() {
         let ignore = Ignore::parse(b"!*").unwrap().and(Path::new("keys//[a]*/"));
-        assert!(ignore.leaves_out(b"keys", b"[a]*", false, &mut SearchCost::default()));
-        assert!(!ignore.leaves_out(b"keys", b"a", false, &mut SearchCost::default()));
+        assert!(ignore.leaves_out(Path::new("keys/[a]*"), false, &mut SearchCost::default()));
+        assert!(!ignore.leaves_out(Path::new("keys/a"), false, &mut SearchCost::default()));
     }
 }

@@ -2,6 +2,8 @@
 //!
 //! - [`save`] splits the files of a directory into chunks, and writes the chunks that are missing
 //!   to a [`ChunkStore`]. The result is a [`SnapshotId`].
+//! - A [`Scan`] lists a directory or a snapshot. With a [`SnapshotIndex`], [`hash_files`] and
+//!   [`save_scan`] only read its changed files.
 //! - [`restore`] makes a directory equal to a snapshot.
 //! - [`save_layer`] saves only the changes of a directory, and [`merge`] combines such changes.
 //! - [`SnapshotFiles`] and [`ContentReader`] read single files of a snapshot.
@@ -37,6 +39,7 @@ mod packs;
 mod remove;
 mod restore;
 mod save;
+mod scan;
 mod store;
 mod sys;
 
@@ -47,7 +50,7 @@ pub use files::{ContentReader, SnapshotFile, SnapshotFiles};
 pub use filter::{Filter, FoundEntry};
 pub use glob::{Globs, MAX_SEARCH_COST, SearchCost, TooManyPatterns};
 pub use ignore::Ignore;
-pub use index::SnapshotIndex;
+pub use index::{FileState, IndexDirectory, SnapshotIndex};
 pub use inventory::{EntryKind, Fingerprint, Inventory};
 pub use layers::{AccessGrant, Conflict, MergedSnapshot, VERSIONS_DIRECTORY, merge, save_layer};
 pub use links::{ConfinedLinks, link_destination};
@@ -69,7 +72,10 @@ pub use restore::{
     list_first, list_other_owners, mark_unfinished, restore, restore_into, sorted_chunks_of,
 };
 pub use save::chunking::split_file;
-pub use save::{Description, SaveResult, save};
+pub use save::{Description, SaveResult, hash_files, save, save_scan};
+pub use scan::{
+    Choice, OpenDirectory, Scan, ScanEntry, ScanKind, ScanLimits, Selector, compare_paths,
+};
 pub use store::{ChunkStore, SharedChunk, SharedFile};
 
 pub use sys::shared_bytes;

@@ -2,6 +2,7 @@
 //! share their data on the disk, so the size of a directory does not limit it.
 
 use std::os::fd::OwnedFd;
+use std::path::Path;
 
 use rustix::io::Errno;
 use tenon_limits::{Limit, Meter};
@@ -15,10 +16,13 @@ const MAX_BYTES: Limit =
 const ENTRY_BYTES: usize = 300;
 /// The memory in bytes of an extended attribute, without its name and value.
 const ATTRIBUTE_BYTES: usize = 128;
+/// The memory in bytes of a part of a file's content.
+const SEGMENT_BYTES: usize = 128;
 /// The number of copies of each text: in the list of entries, the manifest, the index and its file.
 const COPIES: usize = 4;
 
 /// The estimated memory, in bytes, that one save or restore uses. Its threads share this counter.
+#[derive(Debug)]
 pub(crate) struct MemoryBudget(Meter);
 
 impl Default for MemoryBudget {
@@ -42,6 +46,20 @@ impl MemoryBudget {
         }
         names.sort_unstable();
         Ok(names)
+    }
+
+    /// Charges the path of an entry that [`MemoryBudget::list`] has returned.
+    pub fn charge_path(&self, path: &Path) -> Result<()> {
+        Ok(self.0.charge(path.as_os_str().len())?)
+    }
+
+    /// Charges an entry of a snapshot.
+    pub fn charge_entry(&self, path: &[u8]) -> Result<()> {
+        Ok(self.0.charge(ENTRY_BYTES + path.len())?)
+    }
+
+    pub fn charge_segment(&self) -> Result<()> {
+        Ok(self.0.charge(SEGMENT_BYTES)?)
     }
 
     pub fn charge_link_target(&self, target: &[u8]) -> Result<()> {

@@ -74,6 +74,11 @@ pub fn open_beneath(root: impl AsFd, path: &[u8]) -> Result<OwnedFd> {
     Ok(dir)
 }
 
+/// Returns whether opening an entry has failed because it was removed, or replaced by another type.
+pub fn is_gone(error: Errno) -> bool {
+    matches!(error, Errno::NOENT | Errno::NOTDIR | Errno::LOOP | Errno::NXIO | Errno::NODEV)
+}
+
 /// Returns the metadata of an entry.
 pub fn stat(at: impl AsFd, name: &[u8]) -> Result<Stat> {
     fs::statat(at, name, AtFlags::SYMLINK_NOFOLLOW)

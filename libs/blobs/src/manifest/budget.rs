@@ -91,12 +91,6 @@ impl SnapshotBudget {
         Ok(self.records.charge(1)?)
     }
 
-    /// Counts an entry that has no record yet. Its path has `length` bytes.
-    pub fn charge_entry(&mut self, length: usize) -> Result<()> {
-        self.charge_path(length)?;
-        Ok(self.records.charge(1)?)
-    }
-
     /// Counts the path of an entry with `length` bytes.
     pub fn charge_path(&mut self, length: usize) -> Result<()> {
         if length > LONG_PATH_BYTES {

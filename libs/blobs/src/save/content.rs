@@ -1,8 +1,8 @@
 //! Reads files and splits them into chunks.
 
 use std::fs::File;
-use std::os::fd::{AsFd, OwnedFd};
-use std::path::Path;
+use std::os::fd::OwnedFd;
+use std::os::unix::ffi::OsStrExt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -11,17 +11,17 @@ use rustix::fs::FileType;
 use rustix::io::Errno;
 
 use super::chunking;
-use super::plan::ReadJob;
+use super::plan::{ReadJob, UnreadFile};
 use super::upload::ChunkBatch;
-use super::walk::{self, Item, ItemKind};
 use crate::chunk::looks_like_root;
 use crate::manifest::{Part, Segment, Xattrs};
-use crate::memory_budget::MemoryBudget;
-use crate::{ChunkId, Error, Options, Result, sys};
+use crate::scan::{Source, SourceDirectory};
+use crate::{ChunkId, Error, Options, Result, Scan, ScanEntry, sys};
 
 /// The result of reading a file or a part of it.
 pub(crate) struct ReadPart {
-    pub item: usize,
+    /// The position in the list of unread files.
+    pub file: usize,
     pub offset: u64,
     pub got: ReadResult,
 }
@@ -38,37 +38,37 @@ pub(crate) enum ReadResult {
 
 /// Reads the files that a save assigns to a thread.
 pub(crate) struct Reader<'a> {
-    items: &'a [Item],
-    root: &'a Path,
-    top: &'a OwnedFd,
+    scan: &'a Scan,
+    files: &'a [UnreadFile],
     batch: ChunkBatch<'a>,
     options: &'a Options,
-    memory: &'a MemoryBudget,
     /// The cached directory handle of the previous file. The next file is usually in the same
     /// directory.
-    dir: Option<(Arc<[u8]>, OwnedFd)>,
+    dir: Option<(Arc<SourceDirectory>, OwnedFd)>,
     pub read: Vec<ReadPart>,
     pub bytes: u64,
 }
 
 impl<'a> Reader<'a> {
     pub fn new(
-        items: &'a [Item],
-        root: &'a Path,
-        top: &'a OwnedFd,
+        scan: &'a Scan,
+        files: &'a [UnreadFile],
         batch: ChunkBatch<'a>,
         options: &'a Options,
-        memory: &'a MemoryBudget,
     ) -> Reader<'a> {
-        Reader { items, root, top, batch, options, memory, dir: None, read: Vec::new(), bytes: 0 }
+        Reader { scan, files, batch, options, dir: None, read: Vec::new(), bytes: 0 }
+    }
+
+    fn entry(&self, file: usize) -> &'a ScanEntry {
+        &self.scan.entries[self.files[file].entry]
     }
 
     /// Reads the files, or the part of a file, that a job contains.
     pub fn run_job(&mut self, job: &ReadJob) -> Result<()> {
         let before = self.bytes;
         match job {
-            ReadJob::Together(items) => self.read_together(items)?,
-            ReadJob::Slice { item, offset, length } => self.read_slice(*item, *offset, *length)?,
+            ReadJob::Together(files) => self.read_together(files)?,
+            ReadJob::Slice { file, offset, length } => self.read_slice(*file, *offset, *length)?,
         }
         self.options.progress.read.fetch_add(self.bytes - before, Ordering::Relaxed);
         Ok(())
@@ -81,20 +81,14 @@ impl<'a> Reader<'a> {
         Ok((self.read, self.bytes))
     }
 
-    fn read_slice(&mut self, item: usize, offset: u64, length: u64) -> Result<()> {
-        let got = self.with_file(item, |reader, file| {
-            let mut content = Vec::with_capacity(length as usize);
-            append(file, &mut content, offset, length)?;
-            reader.bytes += content.len() as u64;
-            Ok(content)
-        })?;
-        let is_shared =
-            matches!(&self.items[item].what, ItemKind::File(file) if file.shared.is_some());
-        let got = match got {
-            Ok((content, xattrs, steady)) => {
-                let content = Bytes::from(content);
-                let chunks =
-                    chunking::split_named_file(&self.items[item].name, &content).into_iter();
+    fn read_slice(&mut self, file: usize, offset: u64, length: u64) -> Result<()> {
+        let mut content = Vec::new();
+        let is_shared = self.files[file].shared.is_some();
+        let got = match self.read_range(file, offset, length, &mut content)? {
+            Ok((xattrs, steady)) => {
+                self.bytes += content.len() as u64;
+                let (content, name) = (Bytes::from(content), self.entry(file).name().as_bytes());
+                let chunks = chunking::split_named_file(name, &content).into_iter();
                 let segments = chunks
                     .map(|range| {
                         let length = range.len() as u32;
@@ -108,25 +102,18 @@ impl<'a> Reader<'a> {
             }
             Err(got) => got,
         };
-        self.read.push(ReadPart { item, offset, got });
+        self.read.push(ReadPart { file, offset, got });
         Ok(())
     }
 
-    fn read_together(&mut self, items: &[usize]) -> Result<()> {
+    fn read_together(&mut self, files: &[usize]) -> Result<()> {
         let mut content = Vec::new();
         let mut parts = Vec::new();
-        for item in items {
+        for &file in files {
             let start = content.len();
-            let size = match &self.items[*item].what {
-                ItemKind::File(file) => file.seen.size,
-                _ => 0,
-            };
-            let got = self.with_file(*item, |_, file| append(file, &mut content, 0, size))?;
-            match got {
-                Ok(((), xattrs, steady)) => {
-                    parts.push((*item, start..content.len(), xattrs, steady));
-                }
-                Err(got) => self.read.push(ReadPart { item: *item, offset: 0, got }),
+            match self.read_range(file, 0, self.entry(file).state.size, &mut content)? {
+                Ok((xattrs, steady)) => parts.push((file, start..content.len(), xattrs, steady)),
+                Err(got) => self.read.push(ReadPart { file, offset: 0, got }),
             }
         }
         self.bytes += content.len() as u64;
@@ -138,7 +125,7 @@ impl<'a> Reader<'a> {
         let content = Bytes::from(content);
         let of = content.len() as u32;
         let id = if of == 0 { None } else { Some(self.batch.add(content.clone())?) };
-        for (item, range, xattrs, steady) in parts {
+        for (file, range, xattrs, steady) in parts {
             let range = range.start + padding..range.end + padding;
             let length = range.len() as u32;
             let segment = id.filter(|_| length > 0).map(|id| match length == of {
@@ -153,7 +140,7 @@ impl<'a> Reader<'a> {
             });
             let segments = segment.into_iter().collect();
             self.read.push(ReadPart {
-                item,
+                file,
                 offset: 0,
                 got: ReadResult::Content { segments, xattrs, steady },
             });
@@ -161,49 +148,55 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// Opens a file and passes it to `read`. The `bool` in the result is `false` if the file
+    /// Appends a range of a file to `content`. The `bool` in the result is `false` if the file
     /// changed while it was being read.
-    fn with_file<T>(
+    fn read_range(
         &mut self,
         at: usize,
-        read: impl FnOnce(&mut Self, &File) -> std::io::Result<T>,
-    ) -> Result<std::result::Result<(T, Xattrs, bool), ReadResult>> {
-        let item = &self.items[at];
-        let ItemKind::File(wanted) = &item.what else { return Ok(Err(ReadResult::Gone)) };
-        let path = || sys::path_of(self.root, &walk::join_path(&wanted.dir, &item.name));
-        let opened = self.open(&wanted.dir, &item.name);
+        offset: u64,
+        length: u64,
+        content: &mut Vec<u8>,
+    ) -> Result<std::result::Result<(Xattrs, bool), ReadResult>> {
+        let entry = self.entry(at);
+        let name = entry.name().as_bytes();
+        let path = || entry.source.path_of(name);
+        let opened = match &entry.source {
+            Source::Directory(dir) => self.open(dir, name),
+            Source::Generated(bytes) => {
+                let range = offset as usize..(offset + length) as usize;
+                content.extend_from_slice(bytes.get(range).unwrap_or_default());
+                return Ok(Ok((Vec::new(), true)));
+            }
+            Source::None => return Err(Error::io("open", &entry.path)(Errno::NOENT)),
+        };
         let file = match opened {
             Ok(file) => file,
-            Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP | Errno::NXIO | Errno::NODEV) => {
-                return Ok(Err(ReadResult::Gone));
-            }
+            Err(error) if sys::is_gone(error) => return Ok(Err(ReadResult::Gone)),
             Err(Errno::ACCESS | Errno::PERM) if !self.options.shared => {
                 return Ok(Err(ReadResult::Unreadable));
             }
             Err(error) => return Err(Error::io("open", &path())(error)),
         };
-        let look =
-            |file: &File| rustix::fs::fstat(file).map_err(Error::io("read the metadata", &path()));
-        let before = look(&file)?;
+        let failed = |action| move |error: std::io::Error| Error::io(action, &path())(error);
+        let look = || rustix::fs::fstat(&file).map_err(|it| failed("read the metadata")(it.into()));
+        let before = look()?;
         if FileType::from_raw_mode(before.st_mode) != FileType::RegularFile {
             return Ok(Err(ReadResult::Gone));
         }
-        let xattrs =
-            sys::xattrs(&file).map_err(Error::io("read the extended attributes", &path()))?;
-        self.memory.charge_attributes(&xattrs)?;
-        let content = wanted.shared.as_ref().map_or(&file, |shared| &shared.file);
-        let done = read(self, content).map_err(Error::io("read", &path()))?;
-        let after = look(&file)?;
-        let steady =
-            sys::file_state(&before) == wanted.seen && sys::file_state(&after) == wanted.seen;
-        Ok(Ok((done, xattrs, steady)))
+        let xattrs = sys::xattrs(&file).map_err(std::io::Error::from);
+        let xattrs = xattrs.map_err(failed("read the extended attributes"))?;
+        self.scan.memory.charge_attributes(&xattrs)?;
+        let source = self.files[at].shared.as_ref().map_or(&file, |shared| &shared.file);
+        append(source, content, offset, length).map_err(failed("read"))?;
+        let steady = [before, look()?].iter().all(|stat| sys::file_state(stat) == entry.state);
+        Ok(Ok((xattrs, steady)))
     }
 
-    fn open(&mut self, dir: &Arc<[u8]>, name: &[u8]) -> rustix::io::Result<File> {
+    fn open(&mut self, dir: &Arc<SourceDirectory>, name: &[u8]) -> rustix::io::Result<File> {
         match &self.dir {
-            Some((path, opened)) if Arc::ptr_eq(path, dir) => sys::open_file(opened, name),
+            Some((known, opened)) if Arc::ptr_eq(known, dir) => sys::open_file(opened, name),
             _ => {
-                let opened = sys::open_beneath(self.top.as_fd(), dir)?;
+                let opened = dir.open()?;
                 let file = sys::open_file(&opened, name);
                 self.dir = Some((dir.clone(), opened));
                 file

@@ -5,37 +5,40 @@
 //! missing.
 
 use std::cmp::Reverse;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use super::walk::{Item, ItemKind};
-use crate::{Options, sys};
+use super::roles::Role;
+use crate::{Options, ScanEntry};
 
 /// Excludes files from the snapshot until the rest fit within the size limits. Returns the paths
 /// and sizes of the excluded files.
-pub(super) fn leave_out(items: &mut [Item], options: &Options) -> Vec<(PathBuf, u64)> {
+pub(super) fn leave_out(
+    entries: &[ScanEntry],
+    roles: &mut [Role],
+    options: &Options,
+) -> Vec<(PathBuf, u64)> {
+    let mut files: Vec<usize> = (0..roles.len()).filter(|at| roles[*at].is_file()).collect();
     let (mut all, mut to_read) = (0, 0);
-    let mut files: Vec<(u64, usize, bool, bool)> = Vec::new();
-    for (at, item) in items.iter().enumerate() {
-        let ItemKind::File(file) = &item.what else { continue };
-        all += file.on_disk;
-        to_read += if file.uncertain { file.on_disk } else { 0 };
-        let is_of_git = file.dir.split(|byte| *byte == b'/').any(|name| name == b".git");
-        files.push((file.on_disk, at, file.uncertain, is_of_git));
+    for entry in files.iter().map(|at| &entries[*at]) {
+        all += entry.disk_bytes;
+        to_read += if entry.content.is_none() { entry.disk_bytes } else { 0 };
     }
     if all <= options.max_bytes && to_read <= options.max_read_bytes {
         return Vec::new();
     }
-    files.sort_unstable_by_key(|(size, at, _, is_of_git)| (*is_of_git, Reverse(*size), *at));
+    files.sort_by_cached_key(|at| {
+        let entry = &entries[*at];
+        let is_of_git = entry.path.parent().is_some_and(|it| it.iter().any(|name| name == ".git"));
+        (is_of_git, Reverse(entry.disk_bytes))
+    });
     let mut left_out = Vec::new();
-    for (size, at, is_read, _) in files {
+    for at in files {
+        let (size, is_read) = (entries[at].disk_bytes, entries[at].content.is_none());
         if all <= options.max_bytes && (to_read <= options.max_read_bytes || !is_read) {
             continue;
         }
-        let item = &mut items[at];
-        if let ItemKind::File(file) = &item.what {
-            left_out.push((sys::path_of(Path::new(""), &item.path(file)), size));
-        }
-        item.what = ItemKind::Gone;
+        left_out.push((entries[at].path.clone(), size));
+        roles[at] = Role::Gone;
         all -= size;
         to_read -= if is_read { size } else { 0 };
     }

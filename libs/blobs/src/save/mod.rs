@@ -12,26 +12,26 @@ mod content;
 mod description;
 mod limit;
 mod plan;
+mod read;
+mod records;
+mod reuse;
+mod roles;
+mod select;
 mod share;
 mod upload;
-mod walk;
 
-use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use rustix::io::Errno;
 
-use crate::index::IndexEntry;
-use crate::manifest::{ManifestWriter, Meta, Record, Segment};
-use crate::memory_budget::MemoryBudget;
-use crate::{ChunkStore, Error, Options, Result, SnapshotId, SnapshotIndex, sys};
-use content::{ReadPart, ReadResult, Reader};
+use crate::inventory::DiscardingStore;
+use crate::manifest::ManifestWriter;
+use crate::{ChunkStore, Error, MARKER, Options, Result, Scan, SnapshotId, SnapshotIndex};
 pub use description::Description;
-use plan::ReadJob;
+use roles::Role;
 use upload::{ChunkBatch, Upload};
-pub(crate) use walk::join_path;
-use walk::{DirectoryWalk, Item, ItemKind};
 
 /// The result of a save.
 #[derive(Clone, Debug)]
@@ -89,42 +89,55 @@ pub fn save(
     previous: Option<&SnapshotIndex>,
     options: &Options,
 ) -> Result<SaveResult> {
-    let begun = sys::file_clock();
-    let top = sys::open_top(dir, options.refuses_links).map_err(Error::io("open", dir))?;
-    let memory = MemoryBudget::default();
-    let DirectoryWalk { mut items, mut skipped, mut unreadable, mut changed, ignored, .. } =
-        DirectoryWalk::of(dir, &top, options, &memory)?;
+    save_scan(&mut Scan::with_options(dir, options)?, store, previous, options)
+}
+
+/// Like [`save`], for the entries of a scan. They have their hashes afterwards.
+///
+/// [`Options::ignore`] and [`Options::filter`] have no effect. The same entries have the same ID as
+/// in the save that has returned `previous`, as long as the store has its chunks.
+///
+/// # Errors
+///
+/// Also returns an error if the entries are not sorted, or if one lacks its directory.
+pub fn save_scan(
+    scan: &mut Scan,
+    store: &dyn ChunkStore,
+    previous: Option<&SnapshotIndex>,
+    options: &Options,
+) -> Result<SaveResult> {
+    if let Some(marker) = scan.get(Path::new(MARKER)) {
+        return Err(Error::Unfinished { dir: marker.source.path_of(b"") });
+    }
+    if let Some(path) = scan.unreadable.first().filter(|_| options.shared) {
+        return Err(Error::io("open", path)(Errno::ACCESS));
+    }
+    let mut roles = roles::assign(&scan.entries, options);
+    let skipped = roles.iter().filter(|role| **role == Role::Skipped).count();
     store.begin_save(previous.and_then(SnapshotIndex::snapshot))?;
     let upload = Upload::new(store, options);
-    if let Some(previous) = previous {
-        plan::reuse_unchanged(&mut items, previous, &upload, &memory)?;
-    }
-    let too_large = limit::leave_out(&mut items, options);
-    count_files(&items, options);
-    let jobs = plan::plan(&mut items, &top);
-    share::share_files(&mut items, &top, store)?;
-    let (read, read_bytes) = read_all(&items, dir, &top, &jobs, &upload, options, &memory)?;
-    drop(jobs);
-    let before = unreadable.len();
-    combine_parts(&mut items, read, &mut unreadable, &mut changed);
-    share::keep_files(&mut items, store)?;
-    skipped += (unreadable.len() - before) as u64;
+    reuse::find_unchanged(scan, previous);
+    reuse::keep_usable(scan, &roles, &upload, options)?;
+    let too_large = limit::leave_out(&scan.entries, &mut roles, options);
+    count_files(scan, &roles, options);
+    let read_bytes = read::read_unknown(scan, &mut roles, store, &upload, options)?;
     let mut saved = SaveResult {
         id: SnapshotId(crate::ChunkId([0; 32])),
-        index: SnapshotIndex::default(),
+        index: previous.cloned().unwrap_or_default(),
         files: 0,
         directories: 0,
         bytes: 0,
         read_bytes,
         new_chunks: 0,
         new_bytes: 0,
-        skipped,
-        unreadable,
+        skipped: (skipped + scan.unreadable.len()) as u64,
+        unreadable: scan.unreadable.clone(),
         too_large,
-        ignored,
-        changed,
+        ignored: scan.left_out.len() as u64,
+        changed: scan.changed,
         description: Description::default(),
     };
+    saved.unreadable.sort_unstable();
     let mut batch = ChunkBatch::new(&upload);
     let mut description = Vec::new();
     let mut keep = |chunk: Bytes| {
@@ -133,198 +146,47 @@ pub fn save(
         Ok(id)
     };
     let mut writer = ManifestWriter::new(&mut keep);
-    write_manifest(items, &mut writer, &mut saved, options)?;
+    records::write_records(&scan.entries, &roles, &mut writer, &mut saved, options)?;
     let root = writer.finish()?;
     batch.flush()?;
     saved.id = SnapshotId(root.id);
     saved.description = Description::new(description, root.clone());
     upload.finish(&root, &saved.description)?;
-    saved.index.finish(saved.id, begun);
+    saved.index.update(scan);
+    saved.index.set_snapshot(saved.id);
     saved.new_chunks = upload.new_chunks.load(Ordering::Relaxed);
     saved.new_bytes = upload.new_bytes.load(Ordering::Relaxed);
     Ok(saved)
 }
 
-/// Reads files in parallel and uploads their chunks. Returns the file parts and the number of bytes
-/// read.
-fn read_all(
-    items: &[Item],
-    dir: &Path,
-    top: &OwnedFd,
-    jobs: &[ReadJob],
-    upload: &Upload<'_>,
-    options: &Options,
-    memory: &MemoryBudget,
-) -> Result<(Vec<ReadPart>, u64)> {
-    let groups = plan::group_jobs(jobs, options.threads);
-    let next = AtomicUsize::new(0);
-    let work = || {
-        let mut reader = Reader::new(items, dir, top, ChunkBatch::new(upload), options, memory);
-        while let Some(group) = groups.get(next.fetch_add(1, Ordering::Relaxed)) {
-            let run = |job: &ReadJob| options.check().and_then(|()| reader.run_job(job));
-            if let Err(error) = group.iter().try_for_each(run) {
-                // After an error, the other threads must not start more jobs.
-                next.store(groups.len(), Ordering::Relaxed);
-                return Err(error);
-            }
-        }
-        reader.finish()
-    };
-    let threads = options.threads.clamp(1, groups.len().max(1));
-    let results: Vec<Result<(Vec<ReadPart>, u64)>> = std::thread::scope(|scope| {
-        let threads: Vec<_> = (0..threads).map(|_| scope.spawn(work)).collect();
-        threads
-            .into_iter()
-            .map(|thread| thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
-            .collect()
-    });
-    let (mut all, mut bytes) = (Vec::new(), 0);
-    for result in results {
-        let (read, read_bytes) = result?;
-        all.extend(read);
-        bytes += read_bytes;
-    }
-    Ok((all, bytes))
-}
-
-/// Combines the parts of each file, which several threads may have read separately.
-fn combine_parts(
-    items: &mut [Item],
-    mut read: Vec<ReadPart>,
-    unreadable: &mut Vec<PathBuf>,
-    changed: &mut u64,
-) {
-    read.sort_by_key(|read| (read.item, read.offset));
-    let mut rest = read.into_iter().peekable();
-    while let Some(first) = rest.next() {
-        let at = first.item;
-        let item = &mut items[at];
-        let ItemKind::File(file) = &mut item.what else { continue };
-        // `end` is the end of the known content. If a part was shorter than expected, all later
-        // parts are ignored.
-        let (mut end, mut steady, mut gone) = (0, true, false);
-        let mut next = Some(first);
-        while let Some(read) = next {
-            match read.got {
-                ReadResult::Content { segments, xattrs, steady: same } => {
-                    steady &= same;
-                    item.meta.xattrs = xattrs;
-                    if read.offset > end && file.sparse {
-                        file.content.push(Segment::Hole { length: read.offset - end });
-                    }
-                    if read.offset > end && !file.sparse {
-                        next = rest.next_if(|read| read.item == at);
-                        continue;
-                    }
-                    end = read.offset + segments.iter().map(Segment::length).sum::<u64>();
-                    file.content.extend(segments);
-                }
-                ReadResult::Gone => {
-                    (steady, gone) = (false, true);
-                }
-                ReadResult::Unreadable => {
-                    let path = join_path(&file.dir, &item.name);
-                    unreadable.push(sys::path_of(Path::new(""), &path));
-                    gone = true;
-                }
-            }
-            next = rest.next_if(|read| read.item == at);
-        }
-        if gone {
-            item.what = ItemKind::Gone;
-        } else {
-            if end < file.seen.size && file.sparse {
-                file.content.push(Segment::Hole { length: file.seen.size - end });
-            }
-            file.uncertain = !steady;
-        }
-        *changed += u64::from(!steady);
-    }
+/// Gives the files of a scan their [hashes](crate::ScanEntry::hash) and extended attributes, and
+/// updates the index. Only reads files that the index does not know. Returns the number of bytes read.
+///
+/// A file has no hash afterwards if it was removed, or if it is in [`Scan::unreadable`].
+///
+/// # Errors
+///
+/// Returns an error if reading a file fails for another reason.
+pub fn hash_files(scan: &mut Scan, index: &mut SnapshotIndex, options: &Options) -> Result<u64> {
+    let mut roles = roles::assign(&scan.entries, options);
+    reuse::find_unchanged(scan, Some(index));
+    let upload = Upload::new(&DiscardingStore, options);
+    let read_bytes = read::read_unknown(scan, &mut roles, &DiscardingStore, &upload, options)?;
+    index.update(scan);
+    Ok(read_bytes)
 }
 
 /// Counts the files to save and their total size, and records both for progress reporting.
-fn count_files(items: &[Item], options: &Options) {
+fn count_files(scan: &Scan, roles: &[Role], options: &Options) {
     let (mut files, mut bytes) = (0, 0);
-    for item in items {
-        files += u64::from(!matches!(item.what, ItemKind::Directory | ItemKind::End));
-        if let ItemKind::File(file) = &item.what {
-            bytes += file.seen.size;
-        }
+    for (entry, role) in scan.entries.iter().zip(roles) {
+        files += u64::from(!entry.is_directory() && *role != Role::Skipped);
+        bytes += if role.is_file() { entry.state.size } else { 0 };
     }
     options.progress.files.store(files, Ordering::Relaxed);
     options.progress.bytes.store(bytes, Ordering::Relaxed);
 }
 
-/// Returns the metadata of an entry for a snapshot that other users can restore; see
-/// [`Options::shared`].
-fn to_shared_meta(meta: &Meta) -> Meta {
-    let owner = (meta.mode >> 6) & 7;
-    Meta { mode: owner * 0o111, uid: 0, gid: 0, mtime: meta.mtime, xattrs: Vec::new() }
-}
-
-/// Writes the manifest, and creates the index for the next save.
-fn write_manifest(
-    items: Vec<Item>,
-    writer: &mut ManifestWriter<'_>,
-    saved: &mut SaveResult,
-    options: &Options,
-) -> Result<()> {
-    // For each file with several hard links: its item number, and its position among these files.
-    let mut linked = std::collections::HashMap::new();
-    for (at, item) in items.into_iter().enumerate() {
-        saved.files +=
-            u64::from(!matches!(item.what, ItemKind::Directory | ItemKind::End | ItemKind::Gone));
-        let path = match &item.what {
-            ItemKind::File(file) => item.path(file),
-            _ => Vec::new(),
-        };
-        let Item { name, mut meta, what } = item;
-        let xattrs = meta.xattrs.clone();
-        options.meta_editor.edit(&mut meta, matches!(what, ItemKind::Directory));
-        if options.shared {
-            meta = to_shared_meta(&meta);
-        }
-        let record = match what {
-            ItemKind::Directory => {
-                saved.directories += 1;
-                Record::Directory { name, meta }
-            }
-            ItemKind::End => Record::End,
-            ItemKind::File(file) => {
-                if file.linked {
-                    linked.insert(at, linked.len() as u64);
-                }
-                let size = file.content.iter().map(Segment::length).sum();
-                writer.push(&Record::File { name, meta, size, linked: file.linked })?;
-                for segment in &file.content {
-                    if segment.chunk().is_some() {
-                        saved.bytes += segment.length();
-                    }
-                    writer.push(&Record::Segment(segment.clone()))?;
-                }
-                if !file.uncertain {
-                    saved.index.insert(
-                        &path,
-                        IndexEntry { seen: file.seen, xattrs, content: file.content },
-                    );
-                }
-                continue;
-            }
-            ItemKind::Symlink(target) => Record::Symlink { name, meta, target },
-            ItemKind::Link(first) => match linked.get(&first) {
-                Some(to) => Record::Link { name, to: *to },
-                // The file was removed while it was read.
-                None => {
-                    saved.files -= 1;
-                    saved.changed += 1;
-                    continue;
-                }
-            },
-            ItemKind::Fifo => Record::Fifo { name, meta },
-            ItemKind::Device { block, device } => Record::Device { name, meta, block, device },
-            ItemKind::Gone => continue,
-        };
-        writer.push(&record)?;
-    }
-    Ok(())
+pub(crate) fn join_path(dir: &[u8], name: &[u8]) -> Vec<u8> {
+    if dir.is_empty() { name.to_vec() } else { [dir, b"/", name].concat() }
 }
