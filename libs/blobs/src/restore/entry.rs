@@ -1,19 +1,20 @@
 //! Processes the records of a manifest: removes entries that are not in the snapshot, creates
 //! missing ones, and passes the content of files to worker threads.
 
-use std::os::fd::AsFd;
+use std::collections::HashSet;
+use std::os::fd::{AsFd, OwnedFd};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::SyncSender;
 use std::sync::{Arc, Mutex};
 
 use rustix::fs::{self, AtFlags, FileType, Gid, Mode, Stat, Uid};
 use rustix::io::Errno;
+use tenon_confined::SelectedEntry;
 
 use super::FilePart;
-use super::selection::Selection;
-use super::shared::{RestoreContext, lock};
+use super::shared::{RestoreContext, lock, split_path};
 use super::target::{DirectoryTarget, RestoredFile};
-use crate::manifest::{ManifestReader, Meta, Record, Segment};
+use crate::manifest::{Meta, Record, Segment};
 use crate::memory_budget::MemoryBudget;
 use crate::{Error, Result, sys};
 
@@ -47,10 +48,20 @@ pub(super) struct EntryWriter<'a> {
     max_job_files: usize,
     /// The paths of the restored files with several hard links.
     linked: Vec<Vec<u8>>,
+    /// The inodes of the existing files that have stayed for one of these paths.
+    kept_inodes: HashSet<u64>,
     memory: MemoryBudget,
+    pub counts: Counts,
+}
+
+/// The numbers of entries that a restore has processed.
+#[derive(Clone, Copy)]
+pub(super) struct Counts {
     pub files: u64,
     pub directories: u64,
     pub skipped: u64,
+    /// An upper bound for the length of the paths, in bytes.
+    pub longest_path: usize,
 }
 
 struct OpenDirectory<'a> {
@@ -81,7 +92,8 @@ impl<'a> EntryWriter<'a> {
         let fd = sys::open_dir(shared.top, b".").map_err(Error::io("open", shared.root))?;
         let memory = MemoryBudget::default();
         let mut present = memory.list(&fd, |error| Error::io("list", shared.root)(error))?;
-        present.retain(|name| name != super::MARKER.as_bytes());
+        present.retain(|name| shared.is_tree || name != super::MARKER.as_bytes());
+        remove_default_acl(shared, &fd);
         present.reverse();
         let directory =
             Arc::new(DirectoryTarget { shared, fd, path: Vec::new(), meta: None, _parent: None });
@@ -95,30 +107,46 @@ impl<'a> EntryWriter<'a> {
             job_segments: 0,
             max_job_files: max_job_files(shared.options.threads),
             linked: Vec::new(),
+            kept_inodes: HashSet::new(),
             memory,
-            files: 0,
-            directories: 1,
-            skipped: 0,
+            counts: Counts { files: 0, directories: 1, skipped: 0, longest_path: 0 },
         })
     }
 
-    /// Restores all selected entries. The caller must already have read the manifest record of the
-    /// root directory.
-    pub fn all(
-        &mut self,
-        manifest: &mut ManifestReader<'_>,
-        selection: &mut Selection,
-    ) -> Result<()> {
-        while let Some(record) = selection.next(manifest)? {
-            self.shared.check()?;
-            match record {
-                Record::Segment(segment) => self.segment(segment)?,
-                record => {
-                    self.end_file()?;
-                    self.entry(record)?;
-                }
-            }
+    /// Processes the next record. The record of the root directory is left out, but not its end.
+    pub fn push(&mut self, record: Record) -> Result<()> {
+        self.shared.check()?;
+        match record {
+            Record::Segment(segment) => self.segment(segment),
+            record => self.end_file().and_then(|()| self.entry(record)),
         }
+    }
+
+    /// Adds a file with the content of a selected entry. `linked` says whether hard links follow.
+    pub fn push_selected(
+        &mut self,
+        name: Vec<u8>,
+        meta: Meta,
+        linked: bool,
+        entry: &'a SelectedEntry,
+    ) -> Result<()> {
+        self.shared.check()?;
+        self.end_file()?;
+        let (size, content) = (entry.bytes(), vec![super::copy::identity(entry)]);
+        self.shared.bytes.fetch_add(size, Ordering::Relaxed);
+        let target = self.begin_file(name, meta, size, linked, Some(entry))?;
+        let is_current = target.known.as_ref().is_some_and(|known| known.content == content);
+        *lock(&target.content) = content;
+        target.complete.store(true, Ordering::Release);
+        if is_current {
+            self.shared.count_kept(size);
+            return Ok(());
+        }
+        self.queue(FilePart { target, offset: 0, segments: Vec::new() }, size)
+    }
+
+    /// Passes the remaining files to the worker threads.
+    pub fn finish(&mut self) -> Result<()> {
         self.end_file()?;
         self.send_job()
     }
@@ -149,6 +177,8 @@ impl<'a> EntryWriter<'a> {
             return Err(Error::Cancelled);
         };
         let directory = level.directory.clone();
+        let length = directory.path.len() + 1 + name.len();
+        self.counts.longest_path = self.counts.longest_path.max(length);
         let mut here = false;
         while let Some(next) = level.present.pop_if(|next| next.as_slice() <= name) {
             if next == name {
@@ -184,13 +214,14 @@ impl<'a> EntryWriter<'a> {
         if is_there {
             names = self.memory.list(&fd, |error| failed(&parent, name, "list", error))?;
             names.reverse();
+            remove_default_acl(self.shared, &fd);
         }
         let path = crate::save::join_path(&parent.path, name);
         let shared = self.shared;
         let directory =
             DirectoryTarget { shared, fd, path, meta: Some(meta), _parent: Some(parent) };
         self.open.push(OpenDirectory { directory: Arc::new(directory), present: names });
-        self.directories += 1;
+        self.counts.directories += 1;
         Ok(())
     }
 
@@ -203,19 +234,28 @@ impl<'a> EntryWriter<'a> {
     }
 
     fn file(&mut self, name: Vec<u8>, meta: Meta, size: u64, linked: bool) -> Result<()> {
+        let target = self.begin_file(name, meta, size, linked, None)?;
+        let passed = target.known.is_some().then_some(0);
+        self.file = Some(CurrentFile { target, offset: 0, segments: Vec::new(), bytes: 0, passed });
+        Ok(())
+    }
+
+    fn begin_file(
+        &mut self,
+        name: Vec<u8>,
+        meta: Meta,
+        size: u64,
+        linked: bool,
+        selected: Option<&'a SelectedEntry>,
+    ) -> Result<Arc<RestoredFile<'a>>> {
         let (directory, present) = self.advance(&name)?;
-        self.files += 1;
+        self.counts.files += 1;
         let path = crate::save::join_path(&directory.path, &name);
-        // A file with several hard links may also belong to another directory. A file that its
-        // owner cannot write needs root.
-        let may_stay = |stat: &Stat| {
-            let accessible = sys::is_root() || stat.st_mode & 0o600 == 0o600;
-            is(stat, FileType::RegularFile) && stat.st_nlink == 1 && !linked && accessible
-        };
-        if present.as_ref().is_some_and(|stat| !may_stay(stat)) {
+        let may_stay = present.as_ref().is_some_and(|stat| self.may_stay(stat, linked));
+        if present.is_some() && !may_stay {
             remove(&directory, &name)?;
         }
-        let present = present.filter(may_stay);
+        let present = present.filter(|_| may_stay);
         let known = present.as_ref().and_then(|stat| {
             let known = self.shared.previous?.get(&path)?;
             (known.seen == sys::file_state(stat) && known.seen.size == size).then(|| known.clone())
@@ -226,6 +266,8 @@ impl<'a> EntryWriter<'a> {
             path,
             meta,
             size,
+            linked,
+            selected,
             present,
             known,
             content: Mutex::default(),
@@ -233,13 +275,26 @@ impl<'a> EntryWriter<'a> {
             complete: AtomicBool::new(false),
         });
         if linked {
-            // The next record may be a hard link to this file.
-            target.open()?;
+            if target.present.is_none() {
+                // The next record may be a hard link to this file.
+                target.open()?;
+            }
             self.linked.push(target.path.clone());
         }
-        let passed = target.known.is_some().then_some(0);
-        self.file = Some(CurrentFile { target, offset: 0, segments: Vec::new(), bytes: 0, passed });
-        Ok(())
+        Ok(target)
+    }
+
+    /// Returns whether an existing entry can become the next file.
+    fn may_stay(&mut self, stat: &Stat, linked: bool) -> bool {
+        if !is(stat, FileType::RegularFile) {
+            return false;
+        }
+        if self.shared.is_tree {
+            return if linked { self.kept_inodes.insert(stat.st_ino) } else { stat.st_nlink == 1 };
+        }
+        // A file with several hard links may also belong to another directory. A file that its
+        // owner cannot write needs root.
+        stat.st_nlink == 1 && !linked && (sys::is_root() || stat.st_mode & 0o600 == 0o600)
     }
 
     fn segment(&mut self, segment: Segment) -> Result<()> {
@@ -284,7 +339,11 @@ impl<'a> EntryWriter<'a> {
         drop(content);
         if let (Some(passed), Some(known)) = (current.passed, &target.known) {
             let end = passed + segments.len();
-            if known.content.get(passed..end) == Some(&segments[..]) {
+            // Equal small files can be parts of different chunks.
+            let describe = |segment: &Segment| (segment.length(), segment.hash());
+            let is_equal =
+                |old: &[Segment]| old.iter().map(describe).eq(segments.iter().map(describe));
+            if known.content.get(passed..end).is_some_and(is_equal) {
                 current.passed = Some(end);
                 self.shared.count_kept(bytes);
                 return Ok(());
@@ -296,9 +355,14 @@ impl<'a> EntryWriter<'a> {
         if segments.is_empty() && (!last || offset > 0) {
             return Ok(());
         }
+        let part = FilePart { target: target.clone(), offset, segments };
+        self.queue(part, bytes)
+    }
+
+    fn queue(&mut self, part: FilePart<'a>, bytes: u64) -> Result<()> {
         self.job_bytes += bytes;
-        self.job_segments += segments.len() + 1;
-        self.job.push(FilePart { target: target.clone(), offset, segments });
+        self.job_segments += part.segments.len() + 1;
+        self.job.push(part);
         let is_full = self.job_segments >= JOB_SEGMENTS || self.job.len() >= self.max_job_files;
         match is_full || self.job_bytes >= JOB_BYTES {
             true => self.send_job(),
@@ -318,7 +382,7 @@ impl<'a> EntryWriter<'a> {
 
     fn symlink(&mut self, name: &[u8], meta: &Meta, target: &[u8]) -> Result<()> {
         let (directory, present) = self.advance(name)?;
-        self.files += 1;
+        self.counts.files += 1;
         let fd = &directory.fd;
         let is_there = present.is_some_and(|stat| {
             is(&stat, FileType::Symlink)
@@ -341,19 +405,19 @@ impl<'a> EntryWriter<'a> {
             remove(&directory, name)?;
         }
         if kind != FileType::Fifo && !sys::is_root() {
-            self.skipped += 1;
+            self.counts.skipped += 1;
             return Ok(());
         }
         match fs::mknodat(&directory.fd, name, kind, Mode::RUSR | Mode::WUSR, device as _) {
             Ok(()) => {}
             // Root of a user namespace may not create device nodes.
             Err(Errno::PERM) if kind != FileType::Fifo => {
-                self.skipped += 1;
+                self.counts.skipped += 1;
                 return Ok(());
             }
             Err(error) => return Err(failed(&directory, name, "create", error)),
         }
-        self.files += 1;
+        self.counts.files += 1;
         self.own_meta(&directory, name, meta)?;
         sys::set_mode(&directory.fd, name, Mode::from_raw_mode(meta.mode.into()))
             .map_err(|error| failed(&directory, name, "set the permissions", error))
@@ -373,11 +437,10 @@ impl<'a> EntryWriter<'a> {
 
     fn link(&mut self, name: &[u8], to: u64) -> Result<()> {
         let (directory, present) = self.advance(name)?;
-        self.files += 1;
+        self.counts.files += 1;
         // `ManifestReader` has checked that the file exists.
         let Some(path) = self.linked.get(to as usize) else { return Err(Error::Cancelled) };
-        let at = path.iter().rposition(|byte| *byte == b'/');
-        let (dir, first) = at.map_or((&b""[..], &path[..]), |at| (&path[..at], &path[at + 1..]));
+        let (dir, first) = split_path(path);
         let failed = |error| failed(&directory, name, "create the hard link", error);
         let dir = sys::open_beneath(self.shared.top.as_fd(), dir).map_err(failed)?;
         if let Some(present) = present {
@@ -391,7 +454,16 @@ impl<'a> EntryWriter<'a> {
     }
 }
 
-fn is(stat: &Stat, kind: FileType) -> bool {
+/// Keeps new entries from inheriting the ACL of an existing directory. The directory gets its
+/// attributes after its entries.
+fn remove_default_acl(shared: &RestoreContext<'_>, directory: &OwnedFd) {
+    if shared.is_tree {
+        // Most directories have none.
+        let _ = fs::fremovexattr(directory, "system.posix_acl_default");
+    }
+}
+
+pub(super) fn is(stat: &Stat, kind: FileType) -> bool {
     FileType::from_raw_mode(stat.st_mode) == kind
 }
 

@@ -7,7 +7,8 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::Receiver;
 use std::sync::{Arc, Mutex};
 
-use rustix::fs::{FallocateFlags, fallocate, ftruncate};
+use rustix::fs::{FallocateFlags, SeekFrom, fallocate, ftruncate, seek};
+use tenon_confined::Selection;
 
 use super::shared::{RestoreContext, lock};
 use super::{FilePart, target::RestoredFile};
@@ -38,12 +39,18 @@ pub(super) fn run_worker<'a>(
     queue: &Mutex<Receiver<Vec<FilePart<'a>>>>,
 ) {
     let mut buffer = Vec::new();
+    let mut originals = shared.selection.map(Selection::reader);
     loop {
         let job = lock(queue).recv();
         let Ok(job) = job else { return };
         // Jobs are removed from the queue even after an error. Otherwise, the thread that creates
         // them could block forever.
-        let done = shared.check().and_then(|()| write(shared, &job, &mut buffer));
+        let done = shared.check().and_then(|()| match &mut originals {
+            Some(originals) => {
+                job.iter().try_for_each(|part| super::copy::write(shared, &part.target, originals))
+            }
+            None => write(shared, &job, &mut buffer),
+        });
         shared.note(done);
     }
 }
@@ -102,7 +109,7 @@ fn write(shared: &RestoreContext<'_>, job: &[FilePart<'_>], buffer: &mut Vec<u8>
     Ok(())
 }
 
-/// Returns whether a file already has the expected content at this offset.
+/// Returns whether a file already has the expected content at this offset, without holes.
 fn has_content(
     file: &File,
     offset: u64,
@@ -111,7 +118,10 @@ fn has_content(
     buffer: &mut Vec<u8>,
 ) -> bool {
     buffer.resize(length as usize, 0);
-    file.read_exact_at(buffer, offset).is_ok() && ChunkId::of(buffer) == *hash
+    let is_before_end = |hole| hole < offset + u64::from(length);
+    file.read_exact_at(buffer, offset).is_ok()
+        && ChunkId::of(buffer) == *hash
+        && !seek(file, SeekFrom::Hole(offset)).is_ok_and(is_before_end)
 }
 
 /// Makes a range of a file sparse, so that it contains zeros.

@@ -14,6 +14,7 @@
 //! relative to its directory without following symbolic links. Therefore, nothing outside the
 //! directory can be changed.
 
+mod copy;
 mod entry;
 mod fetch;
 mod list;
@@ -21,6 +22,7 @@ mod owners;
 mod selection;
 mod shared;
 mod target;
+pub mod trees;
 
 use std::fs::Metadata;
 use std::io::Write as _;
@@ -36,7 +38,7 @@ use tenon_confined::ConfinedDir;
 
 use crate::manifest::{ManifestReader, Meta, Record, Segment};
 use crate::{ChunkId, ChunkStore, Error, Options, Result, SnapshotId, SnapshotIndex, sys};
-use entry::EntryWriter;
+use entry::{Counts, EntryWriter};
 pub use list::{Entry, Listing, list, list_first};
 pub use owners::list_other_owners;
 use selection::Selection;
@@ -119,23 +121,12 @@ pub fn restore_into(
         create_marker(&top, dir)?;
     }
     let shared = RestoreContext::new(dir, &top, store, previous, options);
-    let (skipped, counts) = std::thread::scope(|scope| {
-        let threads = options.threads.max(1);
-        let (jobs, queue) = std::sync::mpsc::sync_channel(threads * 2);
-        let queue = Arc::new(std::sync::Mutex::new(queue));
-        for _ in 0..threads {
-            let (shared, queue) = (&shared, queue.clone());
-            scope.spawn(move || fetch::run_worker(shared, &queue));
+    let counts = write_entries(&shared, |writer| {
+        while let Some(record) = selection.next(&mut manifest)? {
+            writer.push(record)?;
         }
-        // If all worker threads end early, the queue is closed, so that the thread that creates
-        // jobs stops too.
-        drop(queue);
-        let mut writer = EntryWriter::new(&shared, jobs)?;
-        let walked = writer.all(&mut manifest, &mut selection);
-        shared.note(walked);
-        Ok::<_, Error>((writer.skipped, (writer.files, writer.directories)))
+        Ok(())
     })?;
-    shared.first_error()?;
     if options.sync {
         rustix::fs::syncfs(&top).map_err(Error::io("sync", dir))?;
     }
@@ -150,13 +141,36 @@ pub fn restore_into(
     index.finish(id, moment);
     Ok(RestoreResult {
         index,
-        files: counts.0,
-        directories: counts.1,
+        files: counts.files,
+        directories: counts.directories,
         bytes: shared.bytes.load(Ordering::Relaxed),
         kept_bytes: shared.kept_bytes.load(Ordering::Relaxed),
         fetched_bytes: shared.fetched_bytes.load(Ordering::Relaxed),
-        skipped: skipped + selection.skipped,
+        skipped: counts.skipped + selection.skipped,
     })
+}
+
+/// Starts the worker threads, and calls `push_all`, which passes all entries to the writer.
+fn write_entries<'a>(
+    shared: &'a RestoreContext<'a>,
+    push_all: impl FnOnce(&mut EntryWriter<'a>) -> Result<()>,
+) -> Result<Counts> {
+    let counts = std::thread::scope(|scope| {
+        let threads = shared.options.threads.max(1);
+        let (jobs, queue) = std::sync::mpsc::sync_channel(threads * 2);
+        let queue = Arc::new(std::sync::Mutex::new(queue));
+        for _ in 0..threads {
+            let queue = queue.clone();
+            scope.spawn(move || fetch::run_worker(shared, &queue));
+        }
+        // If all worker threads end early, the queue is closed, so that the thread that creates
+        // jobs stops too.
+        drop(queue);
+        let mut writer = EntryWriter::new(shared, jobs)?;
+        shared.note(push_all(&mut writer).and_then(|()| writer.finish()));
+        Ok::<_, Error>(writer.counts)
+    })?;
+    shared.first_error().map(|()| counts)
 }
 
 /// Returns the reader of a manifest, and the metadata of the saved directory itself.
@@ -228,12 +242,17 @@ fn remove_marker(top: &OwnedFd, meta: &Meta, dir: &Path) -> Result<()> {
     set(if sys::is_root() { meta } else { &writable })?;
     rustix::fs::unlinkat(top.as_fd(), MARKER, AtFlags::empty())
         .map_err(Error::io("remove the marker file", dir))?;
-    match rustix::fs::renameat(top, ESCAPED_MARKER, top, MARKER) {
-        Ok(()) | Err(rustix::io::Errno::NOENT) => {}
-        Err(error) => return Err(Error::io("rename", &dir.join(ESCAPED_MARKER))(error)),
-    }
+    unescape_marker(top, dir)?;
     set(meta)?;
     rustix::fs::fsync(top).map_err(Error::io("sync", dir))
+}
+
+/// Gives the entry [`ESCAPED_MARKER`] its original name, if it exists.
+fn unescape_marker(top: &OwnedFd, dir: &Path) -> Result<()> {
+    match rustix::fs::renameat(top, ESCAPED_MARKER, top, MARKER) {
+        Ok(()) | Err(rustix::io::Errno::NOENT) => Ok(()),
+        Err(error) => Err(Error::io("rename", &dir.join(ESCAPED_MARKER))(error)),
+    }
 }
 
 /// Calls `tell` once for each chunk that a snapshot needs, including those of its manifest. Garbage

@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use tenon_confined::Selection;
+
 use crate::index::IndexEntry;
 use crate::{ChunkStore, Error, Options, Result, SnapshotIndex, sys};
 
@@ -14,6 +16,17 @@ pub(super) struct RestoreContext<'a> {
     pub store: &'a dyn ChunkStore,
     pub previous: Option<&'a SnapshotIndex>,
     pub options: &'a Options,
+    /// Whether the directory is a [tree](super::trees). It then needs no marker, and shares no file
+    /// with another directory.
+    pub is_tree: bool,
+    /// The source of the files that are copied instead of fetched.
+    pub selection: Option<&'a Selection>,
+    /// The selected files that were changed or removed before they were copied.
+    pub changed_originals: Mutex<Vec<PathBuf>>,
+    /// The files with several hard links. Their change times are only final at the end.
+    pub linked_files: Mutex<Vec<(Vec<u8>, IndexEntry)>>,
+    /// Whether a file needs less disk space than its size.
+    pub has_sparse_files: AtomicBool,
     pub bytes: AtomicU64,
     pub kept_bytes: AtomicU64,
     pub fetched_bytes: AtomicU64,
@@ -37,6 +50,11 @@ impl<'a> RestoreContext<'a> {
             store,
             previous,
             options,
+            is_tree: false,
+            selection: None,
+            changed_originals: Mutex::default(),
+            linked_files: Mutex::default(),
+            has_sparse_files: AtomicBool::new(false),
             bytes: AtomicU64::new(0),
             kept_bytes: AtomicU64::new(0),
             fetched_bytes: AtomicU64::new(0),
@@ -79,13 +97,28 @@ impl<'a> RestoreContext<'a> {
         lock(&self.index).insert(path, known);
     }
 
+    /// Returns the index of the files. All entries must have been written.
     pub fn take_index(&self) -> SnapshotIndex {
+        for (path, mut known) in std::mem::take(&mut *lock(&self.linked_files)) {
+            let (dir, name) = split_path(&path);
+            if let Ok(stat) = sys::open_beneath(self.top, dir).and_then(|dir| sys::stat(dir, name))
+            {
+                known.seen = sys::file_state(&stat);
+                self.add_to_index(&path, known);
+            }
+        }
         std::mem::take(&mut lock(&self.index))
     }
 
     pub fn path(&self, path: &[u8]) -> PathBuf {
         sys::path_of(self.root, path)
     }
+}
+
+/// Splits a relative path into the path of its directory and its name.
+pub(super) fn split_path(path: &[u8]) -> (&[u8], &[u8]) {
+    let at = path.iter().rposition(|byte| *byte == b'/');
+    at.map_or((&b""[..], path), |at| (&path[..at], &path[at + 1..]))
 }
 
 pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

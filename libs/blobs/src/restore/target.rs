@@ -11,7 +11,8 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
-use rustix::fs::{FileType, Stat, ftruncate};
+use rustix::fs::{AtFlags, FileType, Mode, Stat, ftruncate, utimensat};
+use tenon_confined::SelectedEntry;
 
 use super::shared::{RestoreContext, lock};
 use crate::index::IndexEntry;
@@ -64,6 +65,10 @@ pub(super) struct RestoredFile<'a> {
     pub path: Vec<u8>,
     pub meta: Meta,
     pub size: u64,
+    /// Whether the file gets further hard links.
+    pub linked: bool,
+    /// The entry whose content is copied, unless the content consists of segments.
+    pub selected: Option<&'a SelectedEntry>,
     /// The metadata of the existing file, or `None` if it is missing or must be replaced.
     pub present: Option<Stat>,
     /// The index entry that an earlier save or restore recorded for the file on disk. `None` if the
@@ -86,10 +91,12 @@ impl RestoredFile<'_> {
         let at = &self.directory.fd;
         let opened = match &self.present {
             None => sys::create(at, &self.name),
-            Some(present) => sys::open_to_change(at, &self.name).and_then(|file| {
+            Some(present) => self.allow_access().and_then(|()| {
+                let file = sys::open_to_change(at, &self.name)?;
                 let now = rustix::fs::fstat(&file)?;
                 let is_file = FileType::from_raw_mode(now.st_mode) == FileType::RegularFile;
-                if !is_file || now.st_ino != present.st_ino || now.st_nlink != 1 {
+                let has_other_names = now.st_nlink != 1 && !self.linked;
+                if !is_file || now.st_ino != present.st_ino || has_other_names {
                     return Err(rustix::io::Errno::BUSY);
                 }
                 if now.st_size as u64 != self.size {
@@ -107,39 +114,59 @@ impl RestoredFile<'_> {
         Error::io(action, &self.directory.shared.path(&self.path))(error)
     }
 
-    fn finish(&mut self) -> Result<()> {
-        let file = lock(&self.file).take();
-        let content = std::mem::take(&mut *lock(&self.content));
-        let known = self.known.take();
-        let seen = match (&file, &self.present, &known) {
-            // Neither the content nor the metadata was changed.
-            (None, Some(present), Some(known)) if self.has_meta(present, known) => known.seen,
-            _ => {
-                let failed = |error| self.failed("set the permissions", error);
-                let file = match file {
-                    Some(file) => file,
-                    None => {
-                        Arc::new(sys::open_file(&self.directory.fd, &self.name).map_err(failed)?)
-                    }
-                };
-                sys::set_meta(&file, &self.meta, self.present.is_none()).map_err(failed)?;
-                sys::file_state(&rustix::fs::fstat(&file).map_err(failed)?)
-            }
-        };
-        let xattrs = self.meta.xattrs.clone();
-        let all: u64 = content.iter().map(Segment::length).sum();
-        if all == self.size {
-            self.directory.shared.add_to_index(&self.path, IndexEntry { seen, xattrs, content });
+    /// Lets the owner read and write the existing file. Root does not need this.
+    fn allow_access(&self) -> rustix::io::Result<()> {
+        if self.present.is_some_and(|stat| stat.st_mode & 0o600 != 0o600) && !sys::is_root() {
+            sys::set_mode(&self.directory.fd, &self.name, Mode::RUSR | Mode::WUSR)?;
         }
         Ok(())
     }
 
-    fn has_meta(&self, present: &Stat, known: &IndexEntry) -> bool {
+    fn finish(&self) -> Result<()> {
+        let stat = self.set_meta().map_err(|error| self.failed("set the permissions", error))?;
+        let content = std::mem::take(&mut *lock(&self.content));
+        let is_known = match self.selected {
+            Some(_) => !content.is_empty(),
+            None => content.iter().map(Segment::length).sum::<u64>() == self.size,
+        };
+        let (seen, shared) = (sys::file_state(&stat), self.directory.shared);
+        if (stat.st_blocks as u64) * 512 < seen.size {
+            shared.has_sparse_files.store(true, Ordering::Relaxed);
+        }
+        let known = IndexEntry { seen, xattrs: self.meta.xattrs.clone(), content };
+        if is_known && self.linked {
+            lock(&shared.linked_files).push((self.path.clone(), known));
+        } else if is_known {
+            shared.add_to_index(&self.path, known);
+        }
+        Ok(())
+    }
+
+    /// Gives the complete file its metadata, and returns the result.
+    fn set_meta(&self) -> rustix::io::Result<Stat> {
+        let (at, name) = (&self.directory.fd, &self.name[..]);
+        let written = lock(&self.file).take();
+        let file = match (written, &self.present, &self.known) {
+            (Some(file), ..) => file,
+            (None, Some(present), Some(known)) if self.has_access_of(present, known) => {
+                if known.seen.mtime == self.meta.mtime {
+                    return Ok(*present);
+                }
+                // Each checkout gives all files new times, so this must be fast.
+                utimensat(at, name, &sys::times(&self.meta), AtFlags::SYMLINK_NOFOLLOW)?;
+                return sys::stat(at, name);
+            }
+            (None, ..) => Arc::new(self.allow_access().and_then(|()| sys::open_file(at, name))?),
+        };
+        sys::set_meta(&file, &self.meta, self.present.is_none())?;
+        rustix::fs::fstat(&file)
+    }
+
+    /// Returns whether the existing file has the right owner, permissions and extended attributes.
+    fn has_access_of(&self, present: &Stat, known: &IndexEntry) -> bool {
         let now = sys::meta(present);
-        let same_owner = !sys::is_root() || (now.uid, now.gid) == (self.meta.uid, self.meta.gid);
-        same_owner
-            && (now.mode, now.mtime) == (self.meta.mode, self.meta.mtime)
-            && known.xattrs == self.meta.xattrs
+        let same_owner = (now.uid, now.gid) == (self.meta.uid, self.meta.gid) || !sys::is_root();
+        same_owner && now.mode == self.meta.mode && known.xattrs == self.meta.xattrs
     }
 }
 
