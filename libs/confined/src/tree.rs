@@ -8,8 +8,9 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::Path;
 
-use rustix::fs::{AtFlags, renameat, unlinkat};
+use rustix::fs::{AtFlags, fstatfs, renameat, unlinkat};
 use rustix::io::Errno;
+use rustix::mount::{UnmountFlags, unmount};
 
 use crate::resolve::open_entry;
 use crate::{ConfinedDir, descriptor_path};
@@ -18,11 +19,13 @@ use crate::{ConfinedDir, descriptor_path};
 const MAX_OPEN_LEVELS: usize = 64;
 /// Maximum depth of a tree whose size can be measured.
 pub const MAX_MEASURED_LEVELS: usize = 128;
+/// The type of file system that `statfs` reports for an overlay.
+const OVERLAY_MAGIC: rustix::fs::FsWord = 0x794c_7630;
 
 impl ConfinedDir {
     /// Removes a file or a directory tree of any depth, if it exists. Read-only directories of the
     /// current user are made writable first. If the last part of the path is a link, it is not
-    /// followed.
+    /// followed. Overlays are unmounted instead of emptied.
     pub fn remove_tree(&self, path: impl AsRef<Path>) -> io::Result<()> {
         let removed = self.parent_of(path.as_ref()).and_then(|(parent, name)| {
             let Some(top) = parent.remove_file_or_open(name)? else { return Ok(()) };
@@ -30,6 +33,16 @@ impl ConfinedDir {
             Ok(unlinkat(&parent, name, AtFlags::REMOVEDIR)?)
         });
         ignore_missing(removed)
+    }
+
+    /// Returns whether an overlay is mounted on the subdirectory `name`.
+    pub fn has_overlay_at(&self, name: &OsStr) -> io::Result<bool> {
+        self.is_mounted_overlay(&self.child(name)?)
+    }
+
+    fn is_mounted_overlay(&self, child: &ConfinedDir) -> io::Result<bool> {
+        Ok(fstatfs(child)?.f_type == OVERLAY_MAGIC
+            && child.0.metadata()?.dev() != self.0.metadata()?.dev())
     }
 
     /// Returns the number of bytes that the files in this directory occupy. Directories that cannot
@@ -113,7 +126,16 @@ impl ConfinedDir {
             Err(Errno::ISDIR) => {}
             Err(error) => return Err(error.into()),
         }
-        let directory = self.child(name)?;
+        let mut directory = self.child(name)?;
+        while self.is_mounted_overlay(&directory)? {
+            match unmount(descriptor_path(&directory), UnmountFlags::DETACH) {
+                Ok(()) => {}
+                // Another thread has unmounted it.
+                Err(Errno::INVAL) if !self.has_overlay_at(name)? => {}
+                Err(error) => return Err(error.into()),
+            }
+            directory = self.child(name)?;
+        }
         if directory.0.metadata()?.mode() & 0o700 != 0o700 {
             // If the directory belongs to another user, removing its content reports the error.
             let _ = fs::set_permissions(descriptor_path(&directory), Permissions::from_mode(0o700));
