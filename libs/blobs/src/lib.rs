@@ -69,7 +69,7 @@ pub use packs::{
 pub use remove::remove;
 pub use restore::{
     Entry, Listing, MARKER, RestoreResult, chunks_of, is_marked_unfinished, is_unfinished, list,
-    list_first, list_other_owners, mark_unfinished, restore, restore_into, sorted_chunks_of,
+    list_first, list_other_owners, mark_unfinished, restore, restore_into, sorted_chunks_of, trees,
 };
 pub use save::chunking::split_file;
 pub use save::{Description, SaveResult, hash_files, save, save_scan};
