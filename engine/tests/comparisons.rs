@@ -141,6 +141,21 @@ fn a_miss_or_a_lost_agent_returns_the_attempt_to_the_queue_without_an_event() {
 }
 
 #[test]
+fn a_hit_makes_the_directory_of_a_shared_workspace_outdated() {
+    let mut after_other = build();
+    after_other["runAfter"] = json!(["other"]);
+    let mut sim = Sim::after_first_build(run_of(vec![annotated("other", json!({})), after_other]));
+    let other = sim.waiting_attempt("other");
+    sim.place_on_b(&other);
+    sim.finish_with(&other, "other");
+    let claim = |sim: &Sim| sim.engine.claims(sim.run).next().unwrap().1.clone();
+    let (comparison, before) = (sim.compare_build(), claim(&sim));
+    assert_eq!(sim.engine.claim_uses(&comparison)[0].files, before.files);
+    sim.report_hit(&comparison, Some("derived"));
+    assert_eq!((claim(&sim).home, claim(&sim).moves), (before.home, before.moves + 1));
+}
+
+#[test]
 fn a_hit_without_its_layer_does_not_count() {
     let mut sim = Sim::after_first_build(separate(run_of(vec![build()])));
     let comparison = sim.compare_build();

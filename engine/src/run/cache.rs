@@ -174,6 +174,7 @@ impl Run {
             claim.is_some_and(|claim| {
                 claim.users.iter().any(|user| *user != index)
                     || claim.files == Files::AtHome
+                    || claim.is_dirty
                     || claim.snapshot() != content.snapshot.as_deref()
             })
         });

@@ -115,8 +115,7 @@ impl Run {
 
     /// Returns whether the snapshot of a claim with a home has the files of all tasks that have ended.
     fn has_current_snapshot(&self, claim: &Claim) -> bool {
-        claim.files != Files::AtHome
-            && !claim.is_partial
+        claim.has_complete_snapshot()
             && claim.lender.is_none()
             && claim.borrowers.is_empty()
             && !self.header.is_local()
@@ -178,7 +177,9 @@ impl Run {
                 (true, has_layer) => has_layer,
                 (false, false) => true,
                 (false, true) => {
+                    // An interrupted attempt can only start again while the snapshot stays the same.
                     claim.users.is_empty()
+                        && self.interruptions.is_empty()
                         && self.has_current_snapshot(claim)
                         && claim.snapshot() == compared.as_deref()
                 }
@@ -191,12 +192,16 @@ impl Run {
     fn take_derived_snapshots(&mut self, index: usize, uses: &mut [WorkspaceUse]) {
         for (name, compared) in self.written_claims(index) {
             let namespace = &self.header.namespace;
-            let claim = self.claims.get(namespace, &name).filter(|claim| !claim.is_separate());
+            let claim = self.claims.get_mut(namespace, &name).filter(|claim| !claim.is_separate());
             let Some((claim, used)) = claim.zip(uses.iter_mut().find(|it| it.claim == name)) else {
                 continue;
             };
             if let Some(saved) = &used.saved {
-                self.claims.replace_files(namespace, &name, &saved.snapshot);
+                // The home stays on its agent, which then only restores the difference.
+                (claim.files, claim.bytes) =
+                    (Files::Saved(saved.snapshot.clone()), Some(saved.bytes));
+                claim.is_dirty = true;
+                claim.reset_if_dirty();
                 continue;
             }
             let bytes = claim.bytes.unwrap_or_default();
