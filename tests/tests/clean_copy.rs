@@ -43,6 +43,32 @@ fn each_attempt_and_shell_gets_a_clean_copy_locally_and_on_a_cluster() {
 }
 
 #[test]
+fn a_reused_copy_has_the_edits_of_the_user_but_no_changes_of_steps() {
+    let script = "cat file link src/a; test ! -e moved; stat -c '%u %a' . src/a; ls -A | xargs
+        echo changed >> link; ln file other; echo more >> other; tail -n 2 file; mv src moved";
+    // Without root, the copy is no overlay.
+    for tenon in [Tenon::docker(), Tenon::containers(), Tenon::containers_as(Mode::SubordinateIds)]
+    {
+        create_worktree(&tenon);
+        let edit = |script: &str| {
+            let directory = tenon.dir().join("app");
+            let status = Command::new("sh").args(["-ec", script]).current_dir(directory).status();
+            assert!(status.unwrap().success());
+        };
+        let yaml = pipeline(script).to_string();
+        let run =
+            || tenon.run(&yaml, &["-w", "source=app", "-o", "json"]).expect(0).log().join(",");
+        edit("mkdir src; echo a > src/a; ln file link");
+        let rest = "0 755,0 644,.git file link src,original,more";
+        assert_eq!(run(), format!("original,original,a,{rest}"));
+        edit("echo b > dist/b; touch -r src/a dist/b; cp -p dist/b src/a");
+        assert_eq!(run(), format!("original,original,b,{rest}"));
+        let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap();
+        assert!(!mounts.contains(tenon.state_dir().to_str().unwrap()), "{mounts}");
+    }
+}
+
+#[test]
 fn the_copy_belongs_to_the_user_of_the_steps_and_can_contain_caches() {
     let tenon = Tenon::containers_as(Mode::SubordinateIds);
     create_worktree(&tenon);

@@ -18,9 +18,11 @@ use bollard::models::{
 use bollard::query_parameters::{
     CreateContainerOptions, InspectContainerOptions, RemoveContainerOptionsBuilder,
 };
+use futures_util::future::BoxFuture;
 use tenon_confined::ConfinedDir;
 use tenon_task::directories::{private_base, remove_tree};
 use tenon_task::error::BackendError;
+use tenon_task::views::FileCheck;
 
 use super::error;
 use super::remote::image;
@@ -97,6 +99,16 @@ pub async fn detect(docker: &Docker, data_dir: &Path) -> Result<FileAccess, Back
         }
     }
     Ok(FileAccess::Apart)
+}
+
+/// Asks the Docker daemon whether it finds a file.
+#[derive(Debug)]
+pub(crate) struct DaemonFiles(pub Docker);
+
+impl FileCheck for DaemonFiles {
+    fn is_visible<'a>(&'a self, path: &'a Path) -> BoxFuture<'a, bool> {
+        Box::pin(async move { can_mount(&self.0, path).await.unwrap_or(false) })
+    }
 }
 
 async fn inspect(docker: &Docker, id: &str) -> Option<ContainerInspectResponse> {

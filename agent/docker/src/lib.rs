@@ -61,6 +61,7 @@ use tenon_proto::agent::v1::{AttemptId, RunSpec, TaskInvocation, ended};
 use tenon_task::backend::{Backend, BackendOptions, Sink};
 use tenon_task::cache_support::CacheSupport;
 use tenon_task::cancel::Cancel;
+use tenon_task::clean_copy;
 pub use tenon_task::entrypoint_binary::place as place_entrypoint;
 use tenon_task::error::BackendError;
 use tenon_task::health::Health;
@@ -74,9 +75,10 @@ use tenon_task::record::Mark;
 use tenon_task::runner::{self, open_shell, shell_options};
 use tenon_task::self_check::test_options;
 use tenon_task::shell::{ShellRequest, Streams};
+use tenon_task::views::{OverlaySupport, Views};
 
 use attempt::DockerContainers;
-use file_access::{FileAccess, UserDirectories};
+use file_access::{DaemonFiles, FileAccess, UserDirectories};
 pub use freeze::freeze_all;
 use images::Images;
 pub use lending::share_directory;
@@ -165,6 +167,15 @@ impl DockerBackend {
             // Podman only reports the CPU controller of cgroup v1.
             machine.cpu_cfs_quota = None;
         }
+        let user_mapping = UserMapping::detect(&machine, is_podman);
+        // With other IDs, a helper container changes the owner of each file.
+        let overlays = if file_access == FileAccess::Same && user_mapping == UserMapping::Identical
+        {
+            OverlaySupport::IfVisible(Arc::new(DaemonFiles(docker.clone())))
+        } else {
+            OverlaySupport::Never
+        };
+        options.views = Views::new(&options.data_dir, &options.owner, options.keep, overlays);
         let remote_files = (file_access == FileAccess::Apart).then(|| {
             let remote_files =
                 RemoteFiles::new(docker.clone(), &options.data_dir, &options.owner, options.keep);
@@ -190,7 +201,7 @@ impl DockerBackend {
             file_access,
             user_directories: UserDirectories::default(),
             proxies: tenon_task::proxies::proxy_variables(&endpoint.url()),
-            user_mapping: UserMapping::detect(&machine, is_podman),
+            user_mapping,
             machine,
             remote_files,
             is_podman,
@@ -331,6 +342,10 @@ impl Backend for DockerBackend {
         self.remote_files.is_none().then_some(self.options.data_dir.as_path())
     }
 
+    fn views(&self) -> Option<&Views> {
+        Some(&self.options.views)
+    }
+
     fn cache_support(&self) -> Option<&dyn CacheSupport> {
         self.remote_files.is_none().then_some(self as &dyn CacheSupport)
     }
@@ -401,6 +416,7 @@ impl Backend for DockerBackend {
             let options = shell_options(&self.options);
             let make = |attempt| DockerContainers::new(self, attempt);
             let (again, code) = open_shell(&options, task, order, streams, sink, make).await?;
+            clean_copy::release(&self.options, self.cache_support(), &again.dir).await;
             self.remove_directories(&again.dir).await;
             if let Some(claims) = &again.claims {
                 if let Some(remote_files) = &self.remote_files {
@@ -483,7 +499,7 @@ impl Backend for DockerBackend {
                 }
             };
             tenon_task::inputs::remove_views(&dir).await;
-            tenon_task::clean_copy::remove(&dir).await;
+            clean_copy::release(&self.options, self.cache_support(), &dir).await;
             self.remove_directories(&dir).await;
         })
     }
@@ -503,6 +519,7 @@ impl Backend for DockerBackend {
             if self.remove_containers(label.clone(), |owner, _| is_ours(owner)).await? > 0 {
                 remote::remove_volumes(&self.docker, label, is_ours).await;
             }
+            self.options.views.clean_up().await;
             let dir = self.run_dir(run_id);
             if self.options.keep || keep_claims && claims::of_run(&dir).is_dir() {
                 disown_directory(&dir);

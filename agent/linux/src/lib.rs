@@ -45,6 +45,7 @@ use std::sync::{Mutex, PoisonError};
 use tenon_task::backend::{Backend, BackendOptions, Sink};
 use tenon_task::cache_support::CacheSupport;
 use tenon_task::cancel::Cancel;
+use tenon_task::clean_copy;
 use tenon_task::directories::{check_mount_options, make_dir, remove_tree, remove_tree_async};
 use tenon_task::entrypoint_binary;
 use tenon_task::error::BackendError;
@@ -58,6 +59,7 @@ use tenon_task::record::Mark;
 use tenon_task::runner::{self, open_shell, shell_options};
 use tenon_task::self_check::test_options;
 use tenon_task::shell::{ShellRequest, Streams};
+use tenon_task::views::{OverlaySupport, Views};
 
 use attempt::HostContainers;
 use futures_util::future::BoxFuture;
@@ -104,6 +106,8 @@ impl HostBackend {
         let entrypoint_dir = entrypoint_binary::place(&options.data_dir).map_err(fail)?;
         options.data_dir = fs::canonicalize(&options.data_dir).map_err(fail)?;
         check_mount_options(&entrypoint_dir)?;
+        options.views =
+            Views::new(&options.data_dir, &options.owner, options.keep, OverlaySupport::Always);
         Ok(HostBackend {
             options,
             entrypoint_dir,
@@ -125,8 +129,10 @@ impl HostBackend {
     /// Creates a host backend whose steps have only the rights of an unprivileged user on the
     /// machine. The agent must be root. Fails if the kernel or the file system does not support this.
     pub fn unprivileged(options: BackendOptions) -> Result<HostBackend, BackendError> {
-        let backend = HostBackend::new(options)?;
-        let data_dir = &backend.options.data_dir;
+        let mut backend = HostBackend::new(options)?;
+        let BackendOptions { data_dir, owner, keep, views, .. } = &mut backend.options;
+        // These steps get their volumes as ID-mapped mounts, which an overlay does not support.
+        *views = Views::new(data_dir, owner, *keep, OverlaySupport::Never);
         make_dir(data_dir, 0o700).map_err(|error| BackendError {
             code: codes::AGENT_DATA_DIR,
             message: format!("cannot make {} private: {error}", data_dir.display()),
@@ -266,6 +272,10 @@ impl Backend for HostBackend {
         Some(&self.options.data_dir)
     }
 
+    fn views(&self) -> Option<&Views> {
+        Some(&self.options.views)
+    }
+
     fn cache_support(&self) -> Option<&dyn CacheSupport> {
         self.runtime.as_ref().map(|runtime| runtime as &dyn CacheSupport)
     }
@@ -329,6 +339,7 @@ impl Backend for HostBackend {
             let options = shell_options(&self.options);
             let make = |attempt| HostContainers::new(self, attempt);
             let (again, code) = open_shell(&options, task, order, streams, sink, make).await?;
+            clean_copy::release(&self.options, self.cache_support(), &again.dir).await;
             let claims = match again.claims.as_deref() {
                 Some(claims) => self.remove_tree(claims).await,
                 None => Ok(()),
@@ -418,7 +429,7 @@ impl Backend for HostBackend {
                 return;
             }
             tenon_task::inputs::remove_views(&dir).await;
-            tenon_task::clean_copy::remove(&dir).await;
+            clean_copy::release(&self.options, self.cache_support(), &dir).await;
             if let Err(error) = self.remove_attempt(&dir).await {
                 tracing::warn!(%error, "cannot remove the directory of an attempt");
             }
@@ -432,6 +443,7 @@ impl Backend for HostBackend {
         keep_claims: bool,
     ) -> BoxFuture<'a, Result<(), BackendError>> {
         Box::pin(async move {
+            self.options.views.clean_up().await;
             let dir = self.run_dir(run_id);
             if self.options.keep || keep_claims && claims::of_run(&dir).is_dir() {
                 disown_directory(&dir);

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use futures_util::future::BoxFuture;
-use tenon_proto::agent::v1::{AttemptId, Infra, RunSpec, TaskInvocation, ended};
+use tenon_proto::agent::v1::{AttemptId, ClaimUse, Infra, RunSpec, TaskInvocation, ended};
 
 pub use crate::backend_options::BackendOptions;
 use crate::cache_support::CacheSupport;
@@ -22,6 +22,7 @@ use crate::pod::RecoveredWork;
 use crate::record::Mark;
 pub use crate::running_attempt::Sink;
 use crate::shell::{ShellRequest, Streams};
+use crate::views::Views;
 
 /// A system that can execute attempts: Docker, Tenon's own container runtime, the host itself, or a
 /// Kubernetes cluster.
@@ -32,6 +33,12 @@ pub trait Backend: Send + Sync {
     /// Returns the directory with the files of attempts and claims, or `None` if the backend does
     /// not store them on this machine.
     fn data_dir(&self) -> Option<&std::path::Path> {
+        None
+    }
+
+    /// Returns the views that attempts get as workspaces, or `None` if the backend creates no files on
+    /// this machine.
+    fn views(&self) -> Option<&Views> {
         None
     }
 
@@ -53,6 +60,15 @@ pub trait Backend: Send + Sync {
     /// Creates the resources shared by all attempts of a run, such as the run's directory. The
     /// agent calls this before each attempt, so it is idempotent.
     fn prepare<'a>(&'a self, run: &'a RunSpec) -> BoxFuture<'a, Result<(), BackendError>>;
+
+    /// Empties the home of a claim on another machine if it has another version than the attempt
+    /// expects. Only needed without [`Backend::data_dir`].
+    fn reset_remote_home<'a>(
+        &'a self,
+        _claim: &'a ClaimUse,
+    ) -> BoxFuture<'a, Result<(), BackendError>> {
+        Box::pin(async { Ok(()) })
+    }
 
     /// Runs one attempt of a task to completion. Returns once none of its processes can run any
     /// more.

@@ -11,6 +11,7 @@ use crate::image_map::ImageMap;
 use crate::owner::Owner;
 use crate::policy::Policy;
 use crate::shell::OnFailure;
+use crate::views::Views;
 
 /// The options that all backends have in common.
 #[derive(Clone, Debug, Default)]
@@ -38,6 +39,8 @@ pub struct BackendOptions {
     pub on_failure: Option<Arc<dyn OnFailure>>,
     /// Set by a backend that cannot connect the networks of tasks on every machine.
     pub connection_check: Option<Arc<dyn ConnectionCheck>>,
+    /// Set by each backend that stores the files of attempts on this machine.
+    pub views: Views,
 }
 
 /// Checks whether a backend can connect the network of a task to other machines.

@@ -57,6 +57,7 @@ pub mod store_waits;
 mod task_files;
 pub mod test_reports;
 pub mod transfers;
+pub mod views;
 pub mod write_access;
 
 pub use backend_options::ConnectionCheck;

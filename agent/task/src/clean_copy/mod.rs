@@ -1,29 +1,40 @@
 //! Gives a task its own copy of a workspace, without the files that Git ignores
 //! (`tenon.dev/clean-copy`).
 //!
-//! The copy replaces the volume before the containers are planned. Cached directories, inputs,
-//! artifacts and test reports therefore only see the copy. If it cannot be created, the task fails.
+//! The copy is a view, which replaces the volume before the containers are planned. Cached directories,
+//! inputs, artifacts and test reports therefore only see the copy. If it cannot be created, the task fails.
 
 mod access;
+mod original;
 
 use std::borrow::Cow;
 use std::fmt::Display;
 use std::io::{self, ErrorKind};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
+use std::sync::atomic::Ordering;
 
 use tenon_confined::ConfinedDir;
 use tenon_entrypoint::cache_job::FILES_DIR;
+use tenon_proto::agent::v1::TaskInvocation;
+use tenon_proto::agent::v1::claim_use::{From, Kind};
 use tenon_tekton::k8s::Volume;
 use tenon_tekton::pod::Pod;
 use tenon_tekton::pod::clean_copy::{CopiedWorkspace, all_mounts, find_workspace, requested_names};
-use tenon_worktree::{CleanCopy, CopiedFiles, Copier, CopyLimits, Scope};
+use tenon_worktree::CopyLimits;
+use tokio::task::spawn_blocking;
 
-use crate::codes;
+use crate::backend::BackendOptions;
+use crate::cache_support::CacheSupport;
 use crate::containers::Containers;
-use crate::directories::{make_dir, remove_tree_async};
+use crate::directories::{entries, make_dir};
 use crate::failure::Failure;
-use crate::pod::{MachineContext, PodDir, PodPlan, RemoteCopy, VisibleFiles, find_stored_files};
+use crate::pod::{
+    self, MachineContext, PodDir, PodPlan, RemoteCopy, VisibleFiles, attempt_key, find_stored_files,
+};
 use crate::running_attempt::Attempt;
+use crate::{codes, views};
+use access::CopyAccess;
+use original::{CopyRequest, Original};
 
 /// The name of the subdirectory of an attempt that contains its copies.
 const COPIES_DIR: &str = "copies";
@@ -41,23 +52,28 @@ struct WorkspaceCopy {
     workspace: CopiedWorkspace,
     /// The name of the volume that replaces the one of the workspace.
     volume: String,
+    /// The real path of the original volume.
+    root: PathBuf,
     files: PathBuf,
     /// False if a shell uses the copy of its task.
     is_new: bool,
-    /// Set if the backend must fill the copy, because the agent has no access to the original.
-    remote: Option<RemoteCopy>,
+    /// Whether the backend must fill the copy, because the agent has no access to the original.
+    is_remote: bool,
+    access: CopyAccess,
 }
 
 impl CleanCopies {
     /// Creates the copies that a Pod requests, adds them to `machine`, and makes their mounts in
     /// `pod` writable. For a shell, `earlier` is the directory of its task, whose copies it prefers.
     pub async fn create(
-        attempt: &Attempt<'_>,
+        containers: &impl Containers,
+        task: &TaskInvocation,
         machine: &mut MachineContext,
         pod: &mut Pod,
         earlier: Option<&PodDir>,
     ) -> Result<CleanCopies, Failure> {
-        let mut copies = Vec::new();
+        let attempt = containers.attempt();
+        let mut copies = CleanCopies::default();
         for (index, name) in requested_names(pod).into_iter().enumerate() {
             machine.policy.check(pod)?;
             let workspace = find_workspace(pod, name).map_err(|why| refusal(name, &why))?;
@@ -67,24 +83,38 @@ impl CleanCopies {
             let files = kept.unwrap_or_else(|| path_in(&attempt.dir));
             // Other volumes already belong to this attempt alone.
             let Some(root) = find_stored_files(machine, &workspace.volume)? else { continue };
-            let mut remote = None;
-            if is_remote_claim(machine, &workspace.volume) {
-                make_dir(&files, 0o777)?;
-                let sub_path = workspace.sub_path.clone();
-                remote = Some(RemoteCopy { claim: root, sub_path, target: files.clone() });
-                attempt.sink.note(REMOTE_CLAIM_NOTE).await;
-            } else if is_new {
-                copy_workspace(attempt, machine, &workspace, root, &files).await?;
-            }
             // Kubernetes allows no dots in the names of volumes.
             let volume = format!("clean-copy.{index}");
             machine.prepared_volumes.insert(volume.clone(), files.clone());
-            copies.push(WorkspaceCopy { workspace, volume, files, is_new, remote });
+            let is_remote = is_remote_claim(machine, &workspace.volume);
+            let access = CopyAccess::default();
+            copies.0.push(WorkspaceCopy {
+                workspace,
+                volume,
+                root,
+                files,
+                is_new,
+                is_remote,
+                access,
+            });
         }
-        for copy in &copies {
+        if copies.0.is_empty() {
+            return Ok(copies);
+        }
+        let replaced = copies.replace_volumes(pod).into_owned();
+        // The complete plan has the same error, with the name of the container.
+        let outline = pod::outline(task, &replaced).unwrap_or_default();
+        for copy in &mut copies.0 {
+            if copy.is_remote {
+                make_dir(&copy.files, 0o777)?;
+                attempt.sink.note(REMOTE_CLAIM_NOTE).await;
+            } else if copy.is_new {
+                copy.access = CopyAccess::find(containers, &outline, &copy.volume).await?;
+                copy.fill(attempt, task, machine, &replaced).await?;
+            }
             copy.workspace.mounts(pod).for_each(|mount| mount.read_only = false);
         }
-        Ok(CleanCopies(copies))
+        Ok(copies)
     }
 
     /// Returns a Pod that mounts the copies instead of the originals.
@@ -115,8 +145,12 @@ impl CleanCopies {
             container.spec.others_files |= !self.0.is_empty();
         }
         for copy in self.0.iter().filter(|copy| copy.is_new) {
-            plan.remote_copies.extend(copy.remote.clone());
-            access::grant(containers, plan, &copy.files).await?;
+            plan.remote_copies.extend(copy.is_remote.then(|| RemoteCopy {
+                claim: copy.root.clone(),
+                sub_path: copy.workspace.sub_path.clone(),
+                target: copy.files.clone(),
+            }));
+            copy.access.change_owner(containers, plan, &copy.files).await?;
         }
         Ok(())
     }
@@ -133,16 +167,102 @@ impl CleanCopies {
     }
 }
 
+impl WorkspaceCopy {
+    async fn fill(
+        &self,
+        attempt: &Attempt<'_>,
+        task: &TaskInvocation,
+        machine: &MachineContext,
+        pod: &Pod,
+    ) -> Result<(), Failure> {
+        let CopiedWorkspace { name, sub_path, volume, .. } = &self.workspace;
+        let is_remote = machine.visible_files == VisibleFiles::Copies;
+        let original = Original {
+            root: self.root.clone(),
+            sub_path: sub_path.into(),
+            is_user_directory: machine.policy.workspace_directories.contains(&self.root),
+            snapshot: find_snapshot(attempt, task, volume),
+            data_dir: attempt.options.data_dir.clone(),
+            limits: if is_remote { REMOTE_LIMITS } else { CopyLimits::default() },
+        };
+        // The path of a claim differs in each run.
+        let project = original.is_user_directory.then_some(&self.root);
+        let views = &attempt.options.views;
+        let request = CopyRequest {
+            pool: views.pool(),
+            family: views::family(task, pod, &format!("clean copy {project:?} {sub_path}")),
+            access: self.access.of_view,
+            allows_overlay: views.allows_overlay(pod).await,
+            options: tenon_blobs::Options { sync: false, ..Default::default() },
+            target: self.files.clone(),
+        };
+        let (stop, cancel) = (&attempt.cancel.stop, request.options.cancel.clone());
+        attempt.sink.progress("copying the workspace", 0, 0);
+        let mut work = spawn_blocking(move || original.provide(&request));
+        let provided = match stop.run_until_cancelled(&mut work).await {
+            Some(provided) => provided,
+            None => {
+                cancel.store(true, Ordering::Relaxed);
+                work.await
+            }
+        };
+        attempt.sink.progress("", 0, 0);
+        let warnings = provided.map_err(io::Error::other)?.map_err(|error| match error.kind() {
+            _ if stop.is_cancelled() => Failure::Stopped,
+            ErrorKind::StorageFull => Failure::disk_full(),
+            _ => refusal(name, &error),
+        })?;
+        for warning in warnings {
+            attempt.sink.note(&format!("warning: workspace {name}: {warning}")).await;
+        }
+        Ok(())
+    }
+}
+
+/// Returns the snapshot of which a volume is a read-only copy.
+fn find_snapshot(attempt: &Attempt<'_>, task: &TaskInvocation, volume: &Volume) -> Option<String> {
+    // A shell can have other files than its task had.
+    let is_task = attempt.key == attempt_key(&attempt.id);
+    let claim = &volume.persistent_volume_claim.as_ref().filter(|_| is_task)?.claim_name;
+    let used = task.claim_uses.iter().find(|used| used.name == *claim)?;
+    match &used.from {
+        Some(From::Snapshot(id)) if used.kind() == Kind::Copy && !used.save => Some(id.clone()),
+        _ => None,
+    }
+}
+
 fn copies_dir(dir: &PodDir) -> PathBuf {
     dir.root().join(COPIES_DIR)
 }
 
-/// Removes the copies of an attempt without blocking other attempts. The backend reports errors when
-/// it removes the rest.
-pub async fn remove(dir: &PodDir) {
-    let dir = copies_dir(dir);
-    if ConfinedDir::open(&dir).is_ok() {
-        let _ = remove_tree_async(&dir).await;
+/// Returns the parent of the files of each copy in an attempt's directory.
+fn list_copies(dir: &PodDir) -> Vec<PathBuf> {
+    entries(&copies_dir(dir)).unwrap_or_default().iter().map(|entry| entry.path()).collect()
+}
+
+/// Fails if a restarted agent no longer sees the files that the steps of an attempt have written.
+pub fn check_after_restart(attempt: &Attempt<'_>) -> Result<(), Failure> {
+    let pool = attempt.options.views.pool();
+    if list_copies(&attempt.dir).iter().any(|copy| pool.open(&copy.join(FILES_DIR)).is_err()) {
+        return Err(Failure::lost_after_restart("its clean copy is no longer mounted"));
+    }
+    Ok(())
+}
+
+/// Returns the copies of an attempt to the pool. The backend removes the rest with the attempt's
+/// directory, and reports errors then.
+pub async fn release(options: &BackendOptions, backend: Option<&dyn CacheSupport>, dir: &PodDir) {
+    for copy in list_copies(dir) {
+        let release = async || {
+            let (pool, files) = (options.views.pool(), copy.join(FILES_DIR));
+            matches!(spawn_blocking(move || pool.release(&files)).await, Ok(Ok(())))
+        };
+        if !release().await
+            && let Some(backend) = backend
+            && access::take_back(backend, &options.data_dir, &copy).await
+        {
+            release().await;
+        }
     }
 }
 
@@ -150,71 +270,6 @@ fn is_remote_claim(machine: &MachineContext, volume: &Volume) -> bool {
     let claim = volume.persistent_volume_claim.as_ref();
     machine.visible_files == VisibleFiles::Copies
         && claim.is_some_and(|claim| !machine.claims.is_user_directory(&claim.claim_name))
-}
-
-async fn copy_workspace(
-    attempt: &Attempt<'_>,
-    machine: &MachineContext,
-    workspace: &CopiedWorkspace,
-    root: PathBuf,
-    target: &Path,
-) -> Result<(), Failure> {
-    let CopiedWorkspace { name, sub_path, .. } = workspace;
-    let is_remote = machine.visible_files == VisibleFiles::Copies;
-    let job = CopyJob {
-        is_user_directory: machine.policy.workspace_directories.contains(&root),
-        root,
-        sub_path: sub_path.into(),
-        target: target.to_owned(),
-        data_dir: attempt.options.data_dir.clone(),
-    };
-    let limits = if is_remote { REMOTE_LIMITS } else { CopyLimits::default() };
-    let stop = attempt.cancel.stop.clone();
-    attempt.sink.progress("copying the workspace", 0, 0);
-    let copy = move || job.run(Copier::new(limits, &|| stop.is_cancelled()));
-    let copied = tokio::task::spawn_blocking(copy).await.map_err(io::Error::other)?;
-    attempt.sink.progress("", 0, 0);
-    let copied = copied.map_err(|error| match error.kind() {
-        _ if attempt.cancel.stop.is_cancelled() => Failure::Stopped,
-        ErrorKind::StorageFull => Failure::disk_full(),
-        _ => refusal(name, &error),
-    })?;
-    for warning in copied.warnings {
-        attempt.sink.note(&format!("warning: workspace {name}: {warning}")).await;
-    }
-    Ok(())
-}
-
-struct CopyJob {
-    /// The real path of the volume.
-    root: PathBuf,
-    sub_path: PathBuf,
-    /// Whether the user of a local run has bound the volume. Its repository may then be outside.
-    is_user_directory: bool,
-    target: PathBuf,
-    data_dir: PathBuf,
-}
-
-impl CopyJob {
-    fn run(&self, copier: Copier<'_>) -> io::Result<CopiedFiles> {
-        let CopyJob { root, target, data_dir, .. } = self;
-        make_dir(target.parent().unwrap_or(target), 0o755)?;
-        let found = ConfinedDir::open_without_links(root).and_then(|top| top.find(&self.sub_path));
-        let source: &PathBuf = &match found {
-            // No task has written to this claim or subdirectory yet.
-            Err(error) if error.kind() == ErrorKind::NotFound => {
-                return make_dir(target, 0o755).map(|()| CopiedFiles::default());
-            }
-            found => root.iter().chain(&found?.path).collect(),
-        };
-        let scope =
-            if self.is_user_directory { Scope::Machine } else { Scope::Directory(root.clone()) };
-        // Tenon's state directory, which contains the agent's, can be inside the project.
-        let own = data_dir.ancestors().take(2).filter_map(|path| path.strip_prefix(source).ok());
-        let own: Vec<&Path> = own.collect();
-        let is_excluded = &mut |path: &Path, _: bool| own.contains(&path);
-        CleanCopy { source, target, scope, is_excluded }.create(copier)
-    }
 }
 
 fn refusal(workspace: &str, why: &dyn Display) -> Failure {

@@ -239,7 +239,7 @@ fn add_step_context(
 
 /// Returns the contents of the Secrets in `imagePullSecrets`, with credentials for pulling images.
 /// As in Kubernetes, missing Secrets are ignored.
-fn pull_configs(pod: &Pod, materials: &Materials) -> Vec<Vec<u8>> {
+pub(super) fn pull_configs(pod: &Pod, materials: &Materials) -> Vec<Vec<u8>> {
     let secrets = pod
         .image_pull_secrets
         .iter()

@@ -252,7 +252,7 @@ fn has_native_steps(pod: &Pod) -> bool {
     pod.steps.iter().any(|step| step.image == NATIVE_IMAGE)
 }
 
-fn pull_policy(text: &str, image: &str) -> PullPolicy {
+pub(super) fn pull_policy(text: &str, image: &str) -> PullPolicy {
     match text {
         "Always" => PullPolicy::Always,
         "Never" => PullPolicy::Never,
@@ -459,7 +459,7 @@ fn working_dir(
 
 /// Returns the identity of a step. A native step has no image that could name a user, so it gets
 /// one if it must not run as root.
-fn step_identity(pod: &Pod, step: &Step) -> Result<Identity, PodRefusal> {
+pub(super) fn step_identity(pod: &Pod, step: &Step) -> Result<Identity, PodRefusal> {
     /// The ID that images commonly give to the user `nonroot`.
     const NON_ROOT_ID: i64 = 65532;
     let mut identity = identity(pod, step.security_context.as_ref())?;
@@ -470,7 +470,7 @@ fn step_identity(pod: &Pod, step: &Step) -> Result<Identity, PodRefusal> {
     Ok(identity)
 }
 
-fn identity(pod: &Pod, own: Option<&SecurityContext>) -> Result<Identity, PodRefusal> {
+pub(super) fn identity(pod: &Pod, own: Option<&SecurityContext>) -> Result<Identity, PodRefusal> {
     let shared = pod.security_context.as_ref();
     let user = own
         .and_then(|own| own.run_as_user)
@@ -514,7 +514,7 @@ fn identity(pod: &Pod, own: Option<&SecurityContext>) -> Result<Identity, PodRef
     })
 }
 
-fn rights(pod: &Pod, own: Option<&SecurityContext>) -> Result<Rights, PodRefusal> {
+pub(super) fn rights(pod: &Pod, own: Option<&SecurityContext>) -> Result<Rights, PodRefusal> {
     Rights::of(own, pod.security_context.as_ref())
 }
 

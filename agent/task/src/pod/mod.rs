@@ -22,6 +22,7 @@ mod generated_files;
 mod job;
 mod limits;
 mod materials;
+mod outline;
 pub mod paths;
 mod plan;
 mod quantity;
@@ -44,6 +45,7 @@ pub use dry_run::{KeysByName, dry_run};
 pub use fs_group::GroupedVolumes;
 pub use limits::{MemoryBudget, SizeLimit, machine_memory};
 pub use materials::{ConfigMapValues, Materials, SecretValues};
+pub(crate) use outline::outline;
 pub use plan::{
     Bind, Confinement, ContainerCommand, ContainerKind, ContainerPlan, Env, Identity, PodPlan,
     Probes, PullPolicy, RemoteCopy, Resources, SPEC_FILE, Tmpfs,

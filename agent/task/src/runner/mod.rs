@@ -26,7 +26,7 @@ use tenon_tekton::pod::Pod;
 use crate::artifacts::save_artifacts;
 use crate::backend::{BackendOptions, Sink};
 use crate::cancel::Cancel;
-use crate::clean_copy::CleanCopies;
+use crate::clean_copy::{self, CleanCopies};
 pub use crate::containers::{ContainerEvent, Containers, Signal};
 use crate::credentials::external_secrets;
 use crate::credentials::id_tokens::TokenWriter;
@@ -118,7 +118,8 @@ async fn begin<C: Containers>(
     let attempt = containers.attempt();
     let sources = attempt.sink.credential_sources();
     let resolved = external_secrets::resolve(&sources, task, attempt.cancel).await?;
-    let copies = CleanCopies::create(attempt, &mut place, &mut pod, None).await?;
+    let copies =
+        CleanCopies::create(&*containers, &resolved.task, &mut place, &mut pod, None).await?;
     let built = pod::build(&attempt.dir, &place, &resolved.task, &copies.replace_volumes(&pod));
     *plan = built.map_err(|error| resolved.explain(error))?;
     plan.artifacts.clone_from(&task.artifacts);
@@ -256,10 +257,11 @@ async fn resume<C: Containers>(
     *plan = saved.plan;
     let (masker, tokens) = create_masker_and_token_writer(containers.attempt(), plan);
     let proxy = HostProxy::start(&*containers, plan).await?;
-    let mut ran = Ok(());
-    if !(0..plan.containers().count()).all(|index| mark::of(marks, index).end_reported) {
-        ran = find_and_run(containers, plan, saved.of_backend, marks, (&masker, &tokens)).await;
-    }
+    let ran = if (0..plan.containers().count()).all(|index| mark::of(marks, index).end_reported) {
+        clean_copy::check_after_restart(containers.attempt())
+    } else {
+        find_and_run(containers, plan, saved.of_backend, marks, (&masker, &tokens)).await
+    };
     if let Some(proxy) = proxy {
         proxy.report(containers.attempt(), plan, &masker).await;
     }
@@ -280,6 +282,7 @@ async fn find_and_run<C: Containers>(
         forwarder.map(|spans| spans.reopen((&attempt.id, &attempt.dir), plan, masker)),
     );
     let started = containers.find(&backend_plan(plan), of_backend).await?;
+    clean_copy::check_after_restart(containers.attempt())?;
     tokio::select! {
         ran = event_loop::run_containers(containers, plan, masker.clone(), marks, started) => ran,
         never = tokens.keep_renewing(&plan.token_files, true) => match never {},

@@ -299,7 +299,7 @@ impl ShellDirs {
             ConfinedDir::open(kept.root()).is_ok() && place.visible_files != VisibleFiles::Copies;
         let of_task = is_kept.then_some(&kept);
         let copies =
-            CleanCopies::create(containers.attempt(), &mut place, &mut pod, of_task).await?;
+            CleanCopies::create(&containers, &self.task, &mut place, &mut pod, of_task).await?;
         let mut plan = pod::build(&self.dir, &place, &self.task, &copies.replace_volumes(&pod))?;
         copies.grant_access(&containers, &mut plan).await?;
         plan.warnings.extend(copies.describe_for_shell());

@@ -65,7 +65,7 @@ pub async fn open_backend_or(
         policy: config.policy.clone(),
         house: config.house.clone(),
         on_failure: config.on_failure.clone(),
-        connection_check: None,
+        ..BackendOptions::default()
     };
     let needs_own_containers = !config.policy.host_ports.is_empty()
         || config.policy.grants.contains(&HostPermission::UserNamespaces);

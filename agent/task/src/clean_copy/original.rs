@@ -1,0 +1,117 @@
+//! Selects the clean files of a workspace, and asks the pool for a view of them.
+
+use std::cell::RefCell;
+use std::collections::{BTreeSet, VecDeque};
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use tenon_blobs::{Error, Options};
+use tenon_confined::{ConfinedDir, Selection};
+use tenon_views::{Access, Pool, Request, Source};
+use tenon_worktree::{CleanFiles, CopyLimits, Scope};
+
+use crate::directories::make_dir;
+
+/// The number of snapshots whose warnings are kept.
+const MAX_KNOWN_VERSIONS: usize = 256;
+
+type Warnings = BTreeSet<&'static str>;
+
+/// The warnings about recent snapshots by their versions, for the attempts that find a finished tree.
+static KNOWN_WARNINGS: Mutex<VecDeque<(String, Warnings)>> = Mutex::new(VecDeque::new());
+
+/// The directory from which a clean copy is made.
+pub struct Original {
+    /// The real path of the volume.
+    pub root: PathBuf,
+    pub sub_path: PathBuf,
+    /// Whether the user of a local run has bound the volume. Its repository may then be outside.
+    pub is_user_directory: bool,
+    /// The snapshot that the volume contains, if no task can change it.
+    pub snapshot: Option<String>,
+    pub data_dir: PathBuf,
+    pub limits: CopyLimits,
+}
+
+/// The view that an attempt wants.
+pub struct CopyRequest {
+    pub pool: Pool,
+    pub family: String,
+    pub access: Access,
+    pub allows_overlay: bool,
+    pub options: Options,
+    pub target: PathBuf,
+}
+
+impl Original {
+    /// Creates the view, and returns its known differences from a fresh clone.
+    pub fn provide(&self, copy: &CopyRequest) -> io::Result<Warnings> {
+        make_dir(copy.target.parent().unwrap_or(&copy.target), 0o755)?;
+        let Some(snapshot) = &self.snapshot else {
+            let CleanFiles { selection, warnings } = self.select(&copy.options)?;
+            return copy.provide(Source::Selection(&selection)).map(|()| warnings);
+        };
+        // Another release can select other files.
+        let version =
+            format!("{} {snapshot} {}", env!("CARGO_PKG_VERSION"), self.sub_path.display());
+        let known = known_warnings().iter().find(|(known, _)| *known == version).cloned();
+        let (warnings, selected) = match known {
+            Some((_, warnings)) => (warnings, None),
+            None => {
+                let CleanFiles { selection, warnings } = self.select(&copy.options)?;
+                let mut known = known_warnings();
+                known.push_front((version.clone(), warnings.clone()));
+                known.truncate(MAX_KNOWN_VERSIONS);
+                (warnings, Some(selection))
+            }
+        };
+        let selected = RefCell::new(selected);
+        let select =
+            &|| selected.take().map_or_else(|| Ok(self.select(&copy.options)?.selection), Ok);
+        copy.provide(Source::Named { version: &version, select }).map(|()| warnings)
+    }
+
+    fn select(&self, options: &Options) -> io::Result<CleanFiles> {
+        let Original { root, data_dir, .. } = self;
+        let found = ConfinedDir::open_without_links(root).and_then(|top| top.find(&self.sub_path));
+        let source: &PathBuf = &match found {
+            // No task has written to this claim or subdirectory yet.
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                let selection = Selection { root: data_dir.clone(), entries: Vec::new() };
+                return Ok(CleanFiles { selection, ..CleanFiles::default() });
+            }
+            found => root.iter().chain(&found?.path).collect(),
+        };
+        let scope =
+            if self.is_user_directory { Scope::Machine } else { Scope::Directory(root.clone()) };
+        // Tenon's state directory, which contains the agent's, can be inside the project.
+        let own = data_dir.ancestors().take(2).filter_map(|path| path.strip_prefix(source).ok());
+        let own: Vec<&Path> = own.collect();
+        let is_excluded = &mut |path: &Path, _: bool| own.contains(&path);
+        let is_cancelled = &|| options.cancel.load(Ordering::Relaxed);
+        CleanFiles::select(source, &scope, self.limits, is_excluded, is_cancelled)
+    }
+}
+
+impl CopyRequest {
+    fn provide(&self, source: Source<'_>) -> io::Result<()> {
+        let CopyRequest { family, options, .. } = self;
+        let request = Request {
+            family,
+            source,
+            access: self.access,
+            allows_overlay: self.allows_overlay,
+            options,
+        };
+        self.pool.provide(&request, &self.target).map(drop).map_err(|error| match error {
+            Error::NoSpace { .. } => ErrorKind::StorageFull.into(),
+            error => io::Error::other(error),
+        })
+    }
+}
+
+fn known_warnings() -> MutexGuard<'static, VecDeque<(String, Warnings)>> {
+    KNOWN_WARNINGS.lock().unwrap_or_else(PoisonError::into_inner)
+}
