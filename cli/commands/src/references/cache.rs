@@ -38,6 +38,9 @@ pub fn cache(
         if !selection.tasks {
             count += directories.clear(selection, before)?.removed as usize;
         }
+        if !selection.tasks && !selection.is_for_directories() {
+            clear_views(state_dir)?;
+        }
         directories.free_disk_space()?;
         Ok(count)
     };
@@ -101,6 +104,15 @@ pub fn cache(
         }
     }
     Ok(Exit::Success)
+}
+
+/// Deletes the unused files that local runs keep for the workspaces of later tasks.
+fn clear_views(state_dir: &Path) -> Result<(), Failure> {
+    tenon_task::views::pool(&state_dir.join("agent")).clear().map(drop).map_err(|error| {
+        Failure::new(Exit::Environment, format!("cannot delete the copies of workspaces: {error}"))
+            .code(error.code())
+            .hint("check that you own the state directory; --state-dir selects another one")
+    })
 }
 
 fn cache_failure(error: &std::io::Error) -> Failure {
