@@ -160,9 +160,10 @@ fn a_rerun_from_the_failed_tasks_has_its_files_on_another_agent() {
 }
 
 #[test]
-fn a_task_that_a_drain_moves_finds_its_files_elsewhere() {
+fn a_task_that_a_drain_moves_finds_its_files_elsewhere_without_its_changes() {
     let fleet = Fleet::start_on(Tenon::host().allowing_its_directory(), 1, &SHORT);
-    let yaml = pipeline(&fleet, "[]", "[ -e /shared/second ] || { echo hangs; sleep 3000; }");
+    let script = "[ -e /shared/second ] || { touch half; echo hangs; sleep 3000; }";
+    let yaml = pipeline(&fleet, "[]", script);
     let (child, out) = fleet.start_run(&yaml, &[]);
     let _guard = KillOnPanic(child.id());
     wait_until("the task that hangs", || saw(&out, "hangs\""));

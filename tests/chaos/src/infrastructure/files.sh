@@ -13,8 +13,7 @@ checksum() (
   } | sha256sum | cut -c 1-64
 )
 
-# Fills a directory with random files, and saves its checksum in a file. An interrupted attempt may
-# have left files in the directory.
+# Fills a directory with random files, and saves its checksum in a file. Replaces earlier files.
 generate() {
   rm -rf "$1"
   mkdir -p "$1/nested"
@@ -29,6 +28,12 @@ report_wrong_files() {
   echo "WRONG FILES: $1"
   ls -lAR .
   exit 1
+}
+
+# Creates a directory in a workspace. Fails if an interrupted attempt has left it there.
+begin_writing() {
+  [ ! -e "$1" ] || report_wrong_files "$1 is left from an interrupted attempt"
+  mkdir "$1"
 }
 
 # Fails unless a directory has this checksum.

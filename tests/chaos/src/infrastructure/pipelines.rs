@@ -129,10 +129,14 @@ impl Pipeline {
     }
 }
 
-/// Creates a task that fills the directory with its own name. It pauses first, so that faults also
-/// hit running steps.
+/// Creates a task that fills the directory with its own name. It pauses in the middle, so that
+/// faults also hit steps with half-written files.
 fn writer(name: &str, sources: &[&str]) -> Value {
-    task(name, sources, &format!("sleep 1\ngenerate {name} $(results.checksum.path)"))
+    task(
+        name,
+        sources,
+        &format!("begin_writing {name}\nsleep 1\ngenerate {name} $(results.checksum.path)"),
+    )
 }
 
 /// Creates a task that verifies the directories of the tasks `sources`, and then runs a script.
