@@ -11,7 +11,7 @@ use tenon_proto::agent::v1::{AttemptId, Ended, InputsUse, Progress, Warning, end
 use tenon_task::CredentialSources;
 use tenon_task::backend::Sink;
 use tenon_task::clock::now_ms;
-use tenon_task::record::{AttemptMasker, PendingMark};
+use tenon_task::record::{AttemptMasker, OutputWindow, PendingMark};
 use tenon_task::running_attempt::DirectoryCaches;
 use tenon_task::step_spans::SpanForwarder;
 use tenon_task::transfers::Patience;
@@ -60,6 +60,7 @@ pub(crate) struct AttemptSink {
     pub(crate) early_outcome: SetOnce<ended::Outcome>,
     /// The value of `Ended.inputs`.
     inputs_use: Mutex<Option<InputsUse>>,
+    output_window: OutputWindow,
     credentials: CredentialSources,
     span_forwarder: Option<SpanForwarder>,
     /// The masker for notes. Until it is set, only the coordinators mask them.
@@ -81,6 +82,7 @@ impl AttemptSink {
             caches: None,
             early_outcome: SetOnce::new(),
             inputs_use,
+            output_window: OutputWindow::default(),
             credentials,
             span_forwarder,
             masker: Mutex::default(),
@@ -103,6 +105,11 @@ impl AttemptSink {
         let span_forwarder = options.span_forwarder.clone();
         let slot = Slot::new(options.store_waits.clone());
         AttemptSink { credentials: options.credentials.clone(), span_forwarder, slot, ..self }
+    }
+
+    /// Makes the output of the attempt's steps wait for room in the agent's window.
+    pub(crate) fn with_window(self, output_window: OutputWindow) -> AttemptSink {
+        AttemptSink { output_window, ..self }
     }
 
     /// Gives the attempt its cached directories.
@@ -182,6 +189,10 @@ impl Sink for AttemptSink {
 
     fn set_inputs_use(&self, inputs_use: InputsUse) {
         *self.inputs_use.lock().unwrap_or_else(PoisonError::into_inner) = Some(inputs_use);
+    }
+
+    fn output_window(&self) -> OutputWindow {
+        self.output_window.clone()
     }
 
     fn directory_caches(&self) -> Option<&dyn DirectoryCaches> {

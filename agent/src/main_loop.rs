@@ -2,8 +2,8 @@
 //!
 //! A single Tokio task owns the whole state, so no locks are needed. Attempts send their events
 //! through a bounded channel. The loop numbers each report, writes it to the spool, and sends it to
-//! the coordinator. If too many reports are unacknowledged, the loop stops reading from the
-//! channel, which slows down steps with much output.
+//! the coordinator. If the spool is full, the loop stops reading from the channel. Steps with much
+//! output are slowed down long before, by the [window](tenon_task::record::OutputWindow).
 //!
 //! Attempts, report numbers and unacknowledged reports are kept when a session ends. The loop
 //! accesses the network and the backends only through their interfaces.
@@ -222,7 +222,7 @@ impl MainLoop {
             }
             let alone = inbox.is_none() && !more_sessions;
             if alone {
-                self.outgoing.spool.abandon();
+                self.outgoing.abandon();
             }
             let idle = self.tasks.is_empty() && self.saves.tasks.is_empty() && reported.is_empty();
             let is_done = idle && self.stopping && self.outgoing.spool.is_empty();
@@ -372,7 +372,7 @@ impl MainLoop {
         match message.message {
             Some(Message::Welcome(welcome)) => {
                 self.outgoing.spool.check(welcome.acknowledged)?;
-                self.outgoing.spool.acknowledge(welcome.acknowledged);
+                self.outgoing.acknowledge(welcome.acknowledged);
                 self.outgoing.accept_session(true);
                 self.apply_welcome(&welcome);
                 self.confirm_slots();
@@ -399,7 +399,7 @@ impl MainLoop {
                 self.lease_manager.deferred.push(DeferredCommand::Start(Box::new(task)));
             }
             Some(Message::Stop(stop)) => self.stop_or_hold(stop),
-            Some(Message::Acknowledge(upto)) => self.outgoing.spool.acknowledge(upto.number),
+            Some(Message::Acknowledge(upto)) => self.outgoing.acknowledge(upto.number),
             Some(Message::EndRun(end)) => {
                 self.ending_runs.push(end);
                 self.end_runs();

@@ -5,7 +5,10 @@
 //! The coordinator ignores the reports that it already has, and therefore misses none. The queue
 //! does no I/O; [`crate::spool`] stores the reports.
 
+mod pacer;
+
 use std::collections::{HashMap, VecDeque};
+use std::time::Instant;
 
 use tenon_journal::output::Dropped;
 use tenon_proto::agent::v1::ended::Outcome;
@@ -13,9 +16,10 @@ use tenon_proto::agent::v1::{
     AgentMessage, AttemptId, Goodbye, Hello, Progress, Report, Reports,
     agent_message::Message as AgentMessageKind, report,
 };
-use tenon_task::record::PendingMark;
+use tenon_task::record::{OutputWindow, PendingMark};
 
 use crate::spool::{Spool, SpoolError};
+use pacer::Pacer;
 
 /// The maximum number of reports that the agent sends in one message.
 const MAX_BATCH_REPORTS: usize = 128;
@@ -55,6 +59,7 @@ pub(crate) struct Outgoing {
     /// Whether the coordinator accepts several reports in one message.
     accepts_batches: bool,
     pub(crate) spool: Spool,
+    pacer: Pacer,
     notes: VecDeque<Progress>,
     goodbye: GoodbyeState,
     /// The number of the latest report that is not a small amount of output.
@@ -136,9 +141,10 @@ impl Outgoing {
         attempt: AttemptId,
         time_ms: i64,
         mut what: report::What,
-        marked: Option<PendingMark>,
+        mut marked: Option<PendingMark>,
     ) -> u64 {
         shorten_message(&mut what);
+        let permit = marked.as_mut().and_then(|marked| marked.permit.take());
         if let report::What::Output(output) = &what
             && let Some(reason) = self.output_orders.reason(&attempt.run_id)
         {
@@ -148,10 +154,30 @@ impl Outgoing {
         let can_wait =
             matches!(&what, report::What::Output(it) if it.chunk.len() < URGENT_OUTPUT_BYTES);
         let number = self.spool.push(attempt, time_ms, what, marked);
-        if !can_wait {
+        if let Some(permit) = permit {
+            self.pacer.hold(number, permit);
+        }
+        if !can_wait || self.pacer.is_half_full() {
             self.last_urgent = number;
         }
         number
+    }
+
+    /// Returns the window in which the output of steps must find room before it is reported.
+    pub(crate) fn output_window(&self) -> &OutputWindow {
+        self.pacer.window()
+    }
+
+    /// Removes all reports up to this number, because the coordinators have acknowledged them.
+    pub(crate) fn acknowledge(&mut self, number: u64) {
+        self.spool.acknowledge(number);
+        self.pacer.acknowledge(number, Instant::now());
+    }
+
+    /// Stops waiting for acknowledgements, because no further session will come.
+    pub(crate) fn abandon(&mut self) {
+        self.spool.abandon();
+        self.pacer.acknowledge(u64::MAX, Instant::now());
     }
 
     /// Stores a note for the user until it can be sent. If there are too many notes, the oldest one
@@ -173,6 +199,7 @@ impl Outgoing {
         self.output_orders = OutputOrders::default();
         self.has_backlog = true;
         self.spool.rewind();
+        self.pacer.begin_session();
     }
 
     /// Queues a goodbye message, which tells the coordinator that the agent is shutting down. It is
@@ -208,6 +235,9 @@ impl Outgoing {
                 batch.append(&mut more);
             }
             self.last_sent = batch.last().map_or(self.last_sent, |report| report.number);
+            if let Some(last) = batch.last() {
+                self.pacer.mark_sent(last.number, Instant::now());
+            }
             self.has_backlog = self.spool.is_waiting();
             match batch.len() {
                 0 if self.goodbye == GoodbyeState::Due => {
@@ -358,6 +388,26 @@ mod tests {
         assert_eq!(count, 32);
         queue.spool.acknowledge(1);
         assert!(queue.spool.has_room());
+    }
+
+    #[test]
+    fn output_uses_the_window_until_it_is_acknowledged_or_dropped() {
+        let mut queue = queue(0);
+        let window = queue.output_window().clone();
+        let print = |queue: &mut Outgoing| {
+            let mut marked = PendingMark::new(Default::default());
+            marked.permit = Some(window.force(&Default::default(), 100 << 10).into());
+            let what = report::What::Output(Output::default());
+            queue.report(AttemptId::default(), 0, what, Some(marked))
+        };
+        let number = print(&mut queue);
+        assert!(queue.is_urgent(), "the window is nearly full");
+        reconnect(&mut queue);
+        assert!(window.used() > 0);
+        queue.acknowledge(number);
+        queue.output_orders.set(String::new(), "the disk is full".to_owned());
+        print(&mut queue);
+        assert_eq!(window.used(), 0);
     }
 
     #[test]

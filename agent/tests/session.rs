@@ -19,7 +19,7 @@ use tenon_task::backend::{Backend, Sink};
 use tenon_task::cancel::Cancel;
 use tenon_task::error::BackendError;
 use tenon_task::pod::RecoveredWork;
-use tenon_task::record::Mark;
+use tenon_task::record::{Mark, OutputShare, PendingMark};
 use tokio::net::TcpListener;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
@@ -79,6 +79,18 @@ impl Backend for ReportingBackend {
                         let output = Output { chunk: vec![7; 1 << 20], ..Output::default() };
                         sink.report(0, report::What::Output(output), None).await;
                         self.reported.fetch_add(1, Ordering::SeqCst);
+                    }
+                    ended::Outcome::Ran(Ran {})
+                }
+                ["window"] => {
+                    let (window, share) = (sink.output_window(), OutputShare::default());
+                    for _ in 0..10 {
+                        // The attempt has its own thread, which may block.
+                        let permit = window.acquire(&share, 16 << 20, || false).unwrap();
+                        assert!(window.acquire(&share, 1, || true).is_none());
+                        let mut marked = PendingMark::new(Mark::default());
+                        marked.permit = Some(Arc::new(permit));
+                        sink.report(0, report::What::Output(Output::default()), Some(marked)).await;
                     }
                     ended::Outcome::Ran(Ran {})
                 }
@@ -352,6 +364,23 @@ async fn output_waits_for_a_coordinator() {
     };
     let (ended, ()) = tokio::join!(agent, story);
     ended.unwrap();
+}
+
+#[tokio::test]
+async fn acknowledgements_make_room_in_the_window_across_sessions() {
+    let mut servers = JoinSet::new();
+    let cluster = cluster(2, 7, &mut servers).await;
+    cluster.lock().unwrap().tasks = vec![task("loud", "window")];
+    cluster.lock().unwrap().max_messages = Some(8);
+    let shutdown = CancellationToken::new();
+    let agent = agent(&Arc::default()).serve(options(&cluster), shutdown.clone(), |_| {});
+    let story = async {
+        until(&cluster, "its end", |cluster| cluster.has_ended(&attempt("loud"))).await;
+        cluster.lock().unwrap().max_messages = None;
+        shutdown.cancel();
+    };
+    tokio::join!(agent, story).0.unwrap();
+    assert_eq!(cluster.lock().unwrap().reports.len(), 12);
 }
 
 #[tokio::test]

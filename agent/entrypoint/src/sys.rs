@@ -333,6 +333,18 @@ pub fn is_in_memory(file: &File) -> bool {
     }
 }
 
+/// Returns the free space in bytes on the file's disk, or `None` if it is unknown.
+pub fn free_space(file: &File) -> Option<u64> {
+    // SAFETY: statvfs is plain data, which the call may fill.
+    let (result, found) = unsafe {
+        let mut found: libc::statvfs = std::mem::zeroed();
+        (libc::fstatvfs(file.as_raw_fd(), &raw mut found), found)
+    };
+    // The types depend on the C library. Some file systems report no sizes.
+    let free = u128::from(found.f_bavail) * u128::from(found.f_frsize);
+    u64::try_from(free).ok().filter(|_| result == 0 && found.f_blocks > 0)
+}
+
 /// Returns whether the file system supports punching holes in this file to free disk space.
 pub fn can_free_ranges(file: &File) -> bool {
     let mode = libc::FALLOC_FL_PUNCH_HOLE | libc::FALLOC_FL_KEEP_SIZE;

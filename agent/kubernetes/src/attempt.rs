@@ -258,7 +258,8 @@ impl<'a> FollowedAttempt<'a> {
         known_output.retain(|index, _| !marks.contains_key(&mark::of(marks, *index).container));
         sink.mask_notes(&masker);
         let (out, followed) = mpsc::channel(EVENT_QUEUE_CAPACITY);
-        let follower = record::follow(&records, masker.clone(), out)?;
+        let pace = record::Pace::new(sink.output_window(), cancel.stop.clone());
+        let follower = record::follow(&records, masker.clone(), pace, out)?;
         Ok(FollowedAttempt {
             api,
             run,

@@ -263,6 +263,7 @@ impl MainLoop {
         // The cached directories are not saved, because a step may have failed before the restart.
         let caches = AttemptCaches::new(self.backend.clone(), &[]);
         let sink = sink.with_services(&self.options).with_caches(caches);
+        let sink = sink.with_window(self.outgoing.output_window().clone());
         let (backend, slots) = (self.backend.clone(), self.slots.clone());
         // The claims are locked immediately, so that no other attempt can use them first.
         let (workspaces, known) = (self.workspaces.clone(), self.workspaces.recall(&attempt));

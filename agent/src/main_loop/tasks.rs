@@ -26,7 +26,9 @@ impl MainLoop {
         metrics.connected.set((has_session && self.lease_manager.lease.is_announced()).into());
         metrics.slots.set(number(self.options.slots));
         metrics.running_tasks.set(number(self.active.len()));
-        metrics.spool_full.set((!self.outgoing.spool.has_room()).into());
+        let is_full =
+            !self.outgoing.spool.has_room() || self.outgoing.output_window().has_waiters();
+        metrics.spool_full.set(is_full.into());
     }
 
     pub(super) fn start(&mut self, task: TaskInvocation) {
@@ -44,6 +46,7 @@ impl MainLoop {
         let sink = AttemptSink::new(attempt.clone(), self.reports.clone());
         let caches = AttemptCaches::new(self.backend.clone(), &task.directory_caches);
         let sink = sink.with_services(&self.options).with_caches(caches);
+        let sink = sink.with_window(self.outgoing.output_window().clone());
         let unprepared = || RunSpec { run_id: attempt.run_id.clone(), ..RunSpec::default() };
         let run = self.runs.entry(attempt.run_id.clone()).or_insert_with(unprepared).clone();
         // Claims that outlive a run have their own owner ID. The hello message lists these IDs

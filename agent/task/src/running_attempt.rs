@@ -13,7 +13,7 @@ use crate::credentials::CredentialSources;
 use crate::failure::Failure;
 use crate::image_resolution::ResolvedImages;
 use crate::pod::{PodDir, PodPlan};
-use crate::record::PendingMark;
+use crate::record::{OutputWindow, PendingMark};
 use crate::step_spans::SpanForwarder;
 use crate::transfers::Patience;
 
@@ -89,6 +89,10 @@ pub trait Sink: Send + Sync {
     /// Sends a message that is shown to the user once. If it starts with `warning: `, it is also
     /// stored with the run. Other notes only reach the users of local runs and shells.
     fn note<'a>(&'a self, what: &'a str) -> BoxFuture<'a, ()>;
+    /// Returns the window in which the output of steps must find room before it is reported.
+    fn output_window(&self) -> OutputWindow {
+        OutputWindow::default()
+    }
     /// Masks all further notes like the output of the steps.
     fn mask_notes(&self, masker: &crate::record::AttemptMasker) {
         let _ = masker;

@@ -4,8 +4,8 @@
 //! agent notices the problem.
 //!
 //! The size of a record is limited. In memory, the limit is lower, because this memory counts for
-//! the step. The agent frees the space of the parts that it has read. If the limit is reached, the
-//! command has to wait as well.
+//! the step. It is also lower on a disk with little free space. The agent frees the space of the
+//! parts that it has read. If the limit is reached, the command has to wait as well.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Write};
@@ -31,6 +31,11 @@ pub const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_SIZE_IN_MEMORY: u64 = 8 << 20;
 /// Maximum size in bytes of a record file that is stored on a disk.
 const MAX_SIZE_ON_DISK: u64 = 256 << 20;
+/// A record file takes at most the free space of its disk divided by this number, because all steps
+/// of an agent can have a backlog at once.
+const FREE_SPACE_DIVISOR: u64 = 64;
+/// The size in bytes that a record file may reach on any disk.
+const MIN_SIZE_LIMIT: u64 = 4 << 20;
 /// The number of bytes written between two checks of the record file's size.
 const SIZE_CHECK_INTERVAL: u64 = 1 << 20;
 
@@ -108,12 +113,19 @@ impl Record {
             && self.written_since_check >= SIZE_CHECK_INTERVAL
         {
             let taken = self.file.metadata().map_or(0, |found| found.blocks() * 512);
-            if taken >= max_size {
+            let share = sys::free_space(&self.file).unwrap_or(u64::MAX) / FREE_SPACE_DIVISOR;
+            if taken >= share.clamp(MIN_SIZE_LIMIT, max_size) {
                 return false;
             }
             self.written_since_check = 0;
         }
         true
+    }
+
+    /// Removes the size limit after the command has ended, so that the end of the step does not
+    /// wait for the agent. Only the content of the pipes remains to be written.
+    pub fn remove_limit(&mut self) {
+        self.max_size = None;
     }
 
     /// Updates the record file's timestamps to tell the agent that the disk is full.

@@ -293,6 +293,7 @@ impl Supervised {
     /// Records the output that the command has left in the pipes when it ended. Later output of
     /// background processes belongs to the next step of the container, if there is one.
     fn finish(mut self, context: &mut Context) -> Finished {
+        context.record.remove_limit();
         if self.outputs[0].is_wide {
             context.record.flush_fully();
             self.outputs[0].read_backlog(context);

@@ -3,12 +3,13 @@
 //! It waits for file events instead of polling. The events of the steps are returned strictly in
 //! the order of the steps: nothing from step 2 comes before the end of step 1. Secrets in the
 //! output are masked. Lines are collected in chunks of at most 64 KiB or 50 ms, and sent through a
-//! bounded channel. If the receiver is slow, the thread stops reading, and the data remains in the
-//! files.
+//! bounded channel. If the receiver or the attempt's [`Pace`] is slow, the thread stops reading, and
+//! the data remains in the files.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -21,11 +22,12 @@ use super::lines::OutputPosition;
 use super::mark::{self, Mark, PendingMark};
 use super::mask_commands::MaskCommands;
 use super::masker::{AttemptMasker, MaskFile, OVERFLOW_WARNING};
-use super::tail::{ChunkState, RecordTail};
+use super::pace::{KEPT_TAIL_BYTES, Pace};
+use super::packer::{ChunkPacker, ReceiverDropped};
+use super::tail::RecordTail;
 use crate::mask::Masker;
 use crate::pod::ContainerPlan;
 
-const MAX_CHUNK_BYTES: usize = 64 << 10;
 const MAX_CHUNK_DELAY: Duration = Duration::from_millis(50);
 
 /// The file that contains the output and the result of one container, and how to read it.
@@ -118,6 +120,7 @@ pub enum RecordEvent {
 /// read all files completely, or when the handle is dropped.
 pub struct RecordFollower {
     commands: Arc<Mutex<FollowerCommands>>,
+    is_reading: Arc<AtomicBool>,
     waker: Waker,
     thread: Option<std::thread::JoinHandle<()>>,
 }
@@ -129,6 +132,11 @@ struct FollowerCommands {
 }
 
 impl RecordFollower {
+    /// Returns whether the record files may contain output that has not reached the channel yet.
+    pub fn is_reading(&self) -> bool {
+        self.is_reading.load(Ordering::Acquire)
+    }
+
     /// Tells the reader thread that a container has died, so it should not wait for more output or
     /// a result.
     pub fn mark_dead(&self, index: usize) {
@@ -155,6 +163,7 @@ impl Drop for RecordFollower {
 pub fn follow(
     records: &[RecordFile],
     secrets: AttemptMasker,
+    pace: Pace,
     out: mpsc::Sender<RecordEvent>,
 ) -> io::Result<RecordFollower> {
     let mut inotify = Inotify::new()?;
@@ -170,9 +179,12 @@ pub fn follow(
     let mask_commands =
         records.iter().map(|record| MaskCommands::resume(&record.path, &secrets)).collect();
     let (masker, tails) = (secrets.current(), followed);
+    let is_reading = Arc::new(AtomicBool::new(true));
     let mut work = FollowerThread {
         inotify,
         commands: commands.clone(),
+        is_reading: is_reading.clone(),
+        pace,
         secrets,
         mask_files,
         mask_commands,
@@ -184,16 +196,16 @@ pub fn follow(
         if let Err(error) = work.run() {
             tracing::error!(%error, "cannot read the record files of an attempt");
         }
+        work.is_reading.store(false, Ordering::Release);
     })?;
-    Ok(RecordFollower { commands, waker, thread: Some(thread) })
+    Ok(RecordFollower { commands, is_reading, waker, thread: Some(thread) })
 }
-
-/// The receiver of the events was dropped, so the thread that reads the output can end.
-struct ReceiverDropped;
 
 struct FollowerThread {
     inotify: Inotify,
     commands: Arc<Mutex<FollowerCommands>>,
+    is_reading: Arc<AtomicBool>,
+    pace: Pace,
     secrets: AttemptMasker,
     mask_files: Vec<MaskFile>,
     mask_commands: Vec<MaskCommands>,
@@ -208,60 +220,70 @@ impl FollowerThread {
         loop {
             {
                 let mut commands = self.commands.lock().unwrap_or_else(PoisonError::into_inner);
-                if commands.stop {
+                if commands.stop || self.out.is_closed() {
                     return Ok(());
                 }
                 while let Some(index) = commands.dead.pop_front() {
                     self.tails[index].dead = true;
                 }
             }
-            if self.read_all()?.is_err() {
-                return Ok(());
-            }
+            let Ok(has_read) = self.read_each()? else { return Ok(()) };
             if self.tails.iter().all(|tail| tail.has_ended) {
                 return Ok(());
             }
-            let next = self.tails.iter().filter_map(|tail| tail.flush_at).min();
-            let timeout = next.map(|at| at.saturating_duration_since(Instant::now()));
-            for watch in self.inotify.wait(timeout)? {
-                self.tails
-                    .iter_mut()
-                    .filter(|tail| tail.watch == watch)
-                    .for_each(RecordTail::record_touch);
+            if !has_read {
+                self.wait_for_data()?;
             }
         }
     }
 
-    /// Reads all currently available container output. A step's output is only read once the
-    /// previous steps have ended.
-    fn read_all(&mut self) -> io::Result<Result<(), ReceiverDropped>> {
+    fn wait_for_data(&mut self) -> io::Result<()> {
+        let next = self.tails.iter().filter_map(|tail| tail.flush_at).min();
+        let timeout = next.map(|at| at.saturating_duration_since(Instant::now()));
+        self.is_reading.store(false, Ordering::Release);
+        let touched = self.inotify.wait(timeout)?;
+        self.is_reading.store(true, Ordering::Release);
+        self.pace.catch_up();
+        let tails = self.tails.iter_mut();
+        tails.filter(|tail| touched.contains(&tail.watch)).for_each(RecordTail::record_touch);
+        Ok(())
+    }
+
+    /// Reads each record file once, so that a loud container does not block the others. A step's
+    /// output is only read once the previous steps have ended. Returns whether there was any data.
+    fn read_each(&mut self) -> io::Result<Result<bool, ReceiverDropped>> {
         let mut earlier_step_runs = false;
+        let mut has_read = false;
         for index in 0..self.tails.len() {
             let sidecar = self.tails[index].sidecar;
             if self.tails[index].has_ended || (!sidecar && earlier_step_runs) {
                 continue;
             }
+            let has_data = self.tails[index].read()?;
+            has_read |= has_data;
             // All data is read before the end of the container is handled.
-            while !self.tails[index].has_ended && self.tails[index].read()? {
-                if self.read_frames(index).is_err() {
-                    return Ok(Err(ReceiverDropped));
-                }
+            let handled =
+                if has_data { self.read_frames(index) } else { self.handle_end_of_file(index) };
+            if let Err(dropped) = handled {
+                return Ok(Err(dropped));
             }
-            if self.tails[index].is_stalled() && self.send(RecordEvent::Stalled { index }).is_err()
-            {
-                return Ok(Err(ReceiverDropped));
-            }
-            let tail = &mut self.tails[index];
-            if tail.dead && !tail.has_ended && self.finish_dead(index, None).is_err() {
-                return Ok(Err(ReceiverDropped));
-            }
-            let tail = &mut self.tails[index];
-            if tail.flush_at.is_some_and(|at| at <= Instant::now()) && self.flush(index).is_err() {
-                return Ok(Err(ReceiverDropped));
+            if self.tails[index].flush_at.take_if(|at| *at <= Instant::now()).is_some() {
+                self.packer(index).flush();
             }
             earlier_step_runs |= !sidecar && !self.tails[index].has_ended;
         }
-        Ok(Ok(()))
+        Ok(Ok(has_read))
+    }
+
+    fn handle_end_of_file(&mut self, index: usize) -> Result<(), ReceiverDropped> {
+        // Dropped output occupies the file until its note is stored.
+        if self.tails[index].is_writer_waiting() {
+            self.packer(index).flush_with_note();
+        }
+        if self.tails[index].is_stalled() {
+            self.send(RecordEvent::Stalled { index })?;
+        }
+        if self.tails[index].dead { self.finish_dead(index, None) } else { Ok(()) }
     }
 
     /// Loads new secret values. This must happen after output was read and before it is masked, so
@@ -278,7 +300,9 @@ impl FollowerThread {
     }
 
     fn read_frames(&mut self, index: usize) -> Result<(), ReceiverDropped> {
-        let first = self.tails[index].unread_from();
+        let tail = &mut self.tails[index];
+        tail.pack.pace.has_timed_out = self.pace.is_lagging() && tail.ends_with_timeout();
+        let first = tail.unread_from();
         let (buffer, unread) = self.tails[index].take_unread();
         self.mask_commands[index].scan(&buffer[..unread], &self.secrets);
         self.update_masker();
@@ -302,17 +326,19 @@ impl FollowerThread {
                     self.send(RecordEvent::Started { index, time_ms, marked })?;
                 }
                 Ok(Some(Frame::Output { time_ms, stream, bytes })) => {
-                    self.take_output(
-                        index,
-                        time_ms,
-                        OutputPosition { frame: at, byte: 0 },
-                        stream,
-                        bytes,
-                    )?;
+                    let tail = &self.tails[index];
+                    let is_dropped = next + KEPT_TAIL_BYTES < tail.length
+                        && tail.pack.skip == 0
+                        && self.pace.is_hurrying(&tail.pack.pace);
+                    let at = OutputPosition { frame: at, byte: 0 };
+                    match is_dropped {
+                        true => self.drop_output(index, time_ms, at, stream, bytes),
+                        false => self.take_output(index, time_ms, at, stream, bytes),
+                    }
                     self.tails[index].end_frame(next);
                 }
                 Ok(Some(Frame::Ended { time_ms, ended })) => {
-                    self.finish_output(index)?;
+                    self.finish_output(index);
                     let marked = self.tails[index].end(next);
                     self.send(RecordEvent::Ended { index, time_ms, ended, marked })?;
                     return Ok(());
@@ -333,7 +359,7 @@ impl FollowerThread {
     }
 
     fn finish_dead(&mut self, index: usize, damage: Option<String>) -> Result<(), ReceiverDropped> {
-        self.finish_output(index)?;
+        self.finish_output(index);
         let tail = &mut self.tails[index];
         let marked = tail.end(tail.pack.mark.next);
         self.send(RecordEvent::Died { index, damage, marked })
@@ -346,10 +372,10 @@ impl FollowerThread {
         at: OutputPosition,
         stream: frame::Stream,
         bytes: &[u8],
-    ) -> Result<(), ReceiverDropped> {
+    ) {
         let tail = &mut self.tails[index];
         let mut packer =
-            ChunkPacker { index, pack: &mut tail.pack, out: &self.out, receiver_dropped: false };
+            ChunkPacker { index, pack: &mut tail.pack, pace: &mut self.pace, out: &self.out };
         let stdout = (&mut tail.stdout, Stream::Stdout);
         let stderr = (&mut tail.stderr, Stream::Stderr);
         let ((lines, stream), (other, other_stream)) = match stream {
@@ -362,23 +388,49 @@ impl FollowerThread {
         lines.push(&self.masker, time_ms, at, bytes, |time, partial, text| {
             packer.add(time, stream, partial, text);
         });
-        if packer.receiver_dropped {
-            return Err(ReceiverDropped);
-        }
         if tail.pack.chunk.is_empty() {
             tail.flush_at = None;
         } else if tail.flush_at.is_none() {
             tail.flush_at = Some(Instant::now() + MAX_CHUNK_DELAY);
         }
-        Ok(())
     }
 
-    fn finish_output(&mut self, index: usize) -> Result<(), ReceiverDropped> {
+    /// Counts the lines of a frame as dropped. Its first and last line still pass the splitter,
+    /// because a Secret can continue in a neighbouring frame.
+    fn drop_output(
+        &mut self,
+        index: usize,
+        time_ms: i64,
+        at: OutputPosition,
+        stream: frame::Stream,
+        bytes: &[u8],
+    ) {
+        let tail = &mut self.tails[index];
+        let mut packer =
+            ChunkPacker { index, pack: &mut tail.pack, pace: &mut self.pace, out: &self.out };
+        packer.flush();
+        let lines = match stream {
+            frame::Stream::Stdout => &mut tail.stdout,
+            frame::Stream::Stderr => &mut tail.stderr,
+        };
+        let start = memchr::memchr(b'\n', bytes).map_or(bytes.len(), |first| first + 1);
+        let end = memchr::memrchr(b'\n', bytes).map_or(bytes.len(), |last| last + 1);
+        let count = memchr::memchr_iter(b'\n', &bytes[start..end]).count();
+        packer.drop_lines(time_ms, count, end - start);
+        for (at, part) in [(at, &bytes[..start]), (at.plus(end), &bytes[end..])] {
+            lines.push(&self.masker, time_ms, at, part, |time, _, text| {
+                packer.drop_lines(time, 1, text.len());
+            });
+        }
+    }
+
+    fn finish_output(&mut self, index: usize) {
         self.mask_commands[index].finish(&self.secrets);
         self.update_masker();
         let tail = &mut self.tails[index];
+        tail.flush_at = None;
         let mut packer =
-            ChunkPacker { index, pack: &mut tail.pack, out: &self.out, receiver_dropped: false };
+            ChunkPacker { index, pack: &mut tail.pack, pace: &mut self.pace, out: &self.out };
         for (lines, stream) in
             [(&mut tail.stdout, Stream::Stdout), (&mut tail.stderr, Stream::Stderr)]
         {
@@ -386,61 +438,16 @@ impl FollowerThread {
                 packer.add(time, stream, partial, text);
             });
         }
-        packer.flush();
-        if packer.receiver_dropped { Err(ReceiverDropped) } else { Ok(()) }
+        packer.flush_with_note();
     }
 
-    fn flush(&mut self, index: usize) -> Result<(), ReceiverDropped> {
-        let tail = &mut self.tails[index];
-        tail.flush_at = None;
-        let mut packer =
-            ChunkPacker { index, pack: &mut tail.pack, out: &self.out, receiver_dropped: false };
-        packer.flush();
-        if packer.receiver_dropped { Err(ReceiverDropped) } else { Ok(()) }
+    fn packer(&mut self, index: usize) -> ChunkPacker<'_> {
+        let pack = &mut self.tails[index].pack;
+        ChunkPacker { index, pack, pace: &mut self.pace, out: &self.out }
     }
 
     fn send(&self, followed: RecordEvent) -> Result<(), ReceiverDropped> {
         self.out.blocking_send(followed).map_err(|_| ReceiverDropped)
-    }
-}
-
-/// Collects output lines in compressed chunks, and sends each full chunk to the channel.
-struct ChunkPacker<'a> {
-    index: usize,
-    pack: &'a mut ChunkState,
-    out: &'a mpsc::Sender<RecordEvent>,
-    receiver_dropped: bool,
-}
-
-impl ChunkPacker<'_> {
-    fn add(&mut self, time_ms: i64, stream: Stream, partial: bool, text: &str) {
-        let pack = &mut *self.pack;
-        if pack.skip > 0 {
-            pack.skip -= 1;
-            return;
-        }
-        let text = pack.replacement.as_mut().map_or(text, |next| std::mem::replace(next, "***"));
-        if !pack.chunk.is_empty() && pack.chunk.raw_len() + text.len() > MAX_CHUNK_BYTES {
-            self.flush();
-        }
-        let pack = &mut *self.pack;
-        if pack.chunk.is_empty() {
-            pack.first_line_ms = time_ms;
-        }
-        // This cannot fail, because an empty chunk has room for more than one line.
-        let _ = pack.chunk.push(time_ms, stream, partial, text);
-        pack.mark.reported_lines += 1;
-    }
-
-    fn flush(&mut self) {
-        let pack = &mut *self.pack;
-        if pack.chunk.is_empty() || self.receiver_dropped {
-            return;
-        }
-        let (lines, chunk) = pack.chunk.finish();
-        let (time_ms, marked) = (pack.first_line_ms, pack.marked());
-        let output = RecordEvent::Output { index: self.index, time_ms, lines, chunk, marked };
-        self.receiver_dropped = self.out.blocking_send(output).is_err();
     }
 }
 
@@ -451,9 +458,11 @@ mod tests {
     use std::path::Path;
 
     use proptest::strategy::Strategy;
-    use tenon_journal::output::unpack;
+    use tenon_journal::output::{Dropped, unpack};
+    use tokio_util::sync::CancellationToken;
 
     use super::*;
+    use crate::record::OutputWindow;
 
     type Line = (i64, Stream, bool, String);
 
@@ -467,7 +476,8 @@ mod tests {
     ) -> (Vec<Line>, Mark, bool) {
         let (out, mut followed) = mpsc::channel(1);
         let record = RecordFile { path: path.to_owned(), sidecar: false, from: from.clone() };
-        let follower = follow(&[record], masker.clone(), out).unwrap();
+        let pace = Pace::new(OutputWindow::default(), CancellationToken::new());
+        let follower = follow(&[record], masker.clone(), pace, out).unwrap();
         let (mut lines, mut mark, mut over) = (Vec::new(), from, false);
         for _ in 0..most {
             let marked = match followed.blocking_recv() {
@@ -542,6 +552,75 @@ mod tests {
         let log = log_of(&path, &[&many, "::add-mask::s3cr3t\ns3cr3t\n"]);
         assert!(log.starts_with(OVERFLOW_WARNING.as_str()) && !log.contains("s3cr3t"));
         assert_eq!(log_of(&path, &["a\ns3cr3t\n"]), format!("{}|***", *OVERFLOW_WARNING));
+    }
+
+    /// Writes a record file with 100,000 numbered lines, whose frames end inside of a Secret.
+    fn write_backlog(path: &Path, ending: frame::Ending) {
+        let stream = frame::Stream::Stdout;
+        for block in 0..100 {
+            let text: String =
+                (0..1000).map(|it| format!("r3t {}\ns3c", block * 1000 + it)).collect();
+            let text = if block == 0 { format!("s3c{text}") } else { text };
+            let text = if block == 99 { text.trim_end_matches("s3c") } else { &text };
+            write(path, &[Frame::Output { time_ms: 1, stream, bytes: text.as_bytes() }]);
+        }
+        write(path, &[Frame::Ended { time_ms: 2, ended: Ended { ending, ..Ended::default() } }]);
+    }
+
+    #[test]
+    fn a_stopped_step_ends_with_its_last_lines_although_nothing_is_acknowledged() {
+        for ending in [frame::Ending::Error, frame::Ending::TimeoutExceeded] {
+            let dir = tempfile::tempdir().unwrap();
+            let path = dir.path().join("record");
+            write_backlog(&path, ending);
+            let (window, stop) = (OutputWindow::default(), CancellationToken::new());
+            window.resize(1);
+            let mut pace = Pace::new(window.clone(), stop.clone());
+            pace.patience = Duration::ZERO;
+            let (out, mut followed) = mpsc::channel(64);
+            let record = RecordFile { path, sidecar: false, from: Mark::default() };
+            let masker = AttemptMasker::new(&[b"s3cr3t".to_vec()]);
+            let _follower = follow(&[record], masker, pace, out).unwrap();
+            if ending == frame::Ending::Error {
+                while followed.is_empty() || !window.has_waiters() {
+                    std::thread::yield_now();
+                }
+                stop.cancel();
+            }
+            let (mut next, mut notes, mut unacknowledged) = (0, 0, Vec::new());
+            while let Some(RecordEvent::Output { chunk, marked, .. }) = followed.blocking_recv() {
+                unacknowledged.push(marked);
+                if let Some(dropped) = Dropped::from_note(&chunk) {
+                    next += dropped.lines;
+                    notes += 1;
+                    continue;
+                }
+                for line in unpack(&chunk).unwrap().lines() {
+                    assert_eq!(line.text, format!("*** {next}"));
+                    next += 1;
+                }
+            }
+            assert_eq!((next, notes), (100_000, 1), "{ending:?}");
+            assert!(unacknowledged.last().unwrap().permit.is_some(), "the last lines are kept");
+        }
+    }
+
+    #[test]
+    fn a_loud_sidecar_does_not_delay_the_end_of_a_step() {
+        let dir = tempfile::tempdir().unwrap();
+        let records = [("sidecar", true), ("step", false)].map(|(name, sidecar)| RecordFile {
+            path: dir.path().join(name),
+            sidecar,
+            from: Mark::default(),
+        });
+        write_backlog(&records[0].path, frame::Ending::Completed);
+        write(&records[1].path, &[Frame::Ended { time_ms: 2, ended: Ended::default() }]);
+        let pace = Pace::new(OutputWindow::default(), CancellationToken::new());
+        let (out, mut followed) = mpsc::channel(1);
+        let _follower = follow(&records, AttemptMasker::default(), pace, out).unwrap();
+        let mut events = std::iter::from_fn(|| followed.blocking_recv());
+        let first_end = events.find(|event| matches!(event, RecordEvent::Ended { .. }));
+        assert!(matches!(first_end, Some(RecordEvent::Ended { index: 1, .. })));
     }
 
     fn piece() -> impl Strategy<Value = String> {

@@ -26,7 +26,7 @@ pub struct OutputPosition {
 }
 
 impl OutputPosition {
-    fn plus(self, bytes: usize) -> OutputPosition {
+    pub(super) fn plus(self, bytes: usize) -> OutputPosition {
         OutputPosition {
             byte: self.byte.saturating_add(u32::try_from(bytes).unwrap_or(u32::MAX)),
             ..self

@@ -9,6 +9,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use super::window::OutputPermit;
+
 /// A read position in a container's output file. After a restart, the agent resumes reporting
 /// output from here.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -78,13 +80,15 @@ pub struct PendingMark {
     /// The position in the container's output file at which the agent resumes reading after a
     /// restart.
     pub mark: Mark,
+    /// The permit of the output before this position, to be kept until its report is acknowledged.
+    pub permit: Option<Arc<OutputPermit>>,
     pub(super) kept: Arc<AtomicU64>,
 }
 
 impl PendingMark {
     /// Creates a `PendingMark` for tests that is not connected to any reader.
     pub fn new(mark: Mark) -> PendingMark {
-        PendingMark { mark, kept: Arc::default() }
+        PendingMark { mark, permit: None, kept: Arc::default() }
     }
 
     /// Returns the offset before which the data of the record file can be deleted.

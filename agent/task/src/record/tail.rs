@@ -7,19 +7,17 @@
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use rustix::fs::{FallocateFlags, fallocate};
 use tenon_confined::{ConfinedDir, descriptor_path};
-use tenon_entrypoint::frame::Stream;
-use tenon_journal::output::ChunkBuilder;
+use tenon_entrypoint::frame::{Ending, Frame, Reader, Stream};
 
 use super::follow::RecordFile;
 use super::inotify::Inotify;
 use super::lines::{LineSplitter, OutputPosition};
-use super::mark::{IncompleteLine, Mark, PendingMark};
+use super::mark::{IncompleteLine, PendingMark};
+use super::packer::ChunkState;
 
 /// The maximum number of bytes that are read from a record file with one system call.
 const MAX_READ_BYTES: usize = 256 << 10;
@@ -33,32 +31,8 @@ const FREE_BLOCK_BYTES: u64 = 1 << 20;
 /// The block size for freeing already reported output while the disk is full. It is smaller than
 /// usual, so that space is freed sooner.
 const SMALL_FREE_BLOCK_BYTES: u64 = 4 << 10;
-
-/// The batch of output lines being collected for the next report, and its position in the
-/// container's output file.
-pub(super) struct ChunkState {
-    pub chunk: ChunkBuilder,
-    pub first_line_ms: i64,
-    /// The current read position: the start of the current frame, plus the number of its lines
-    /// already collected.
-    pub mark: Mark,
-    /// The number of lines to skip at the start of the current frame, because an earlier reader has
-    /// already reported them.
-    pub skip: u32,
-    /// The text that replaces the next line, if the output can no longer be masked.
-    pub replacement: Option<&'static str>,
-    /// The file offset up to which output has been reported and persisted. The disk space before it
-    /// can be freed.
-    kept: Arc<AtomicU64>,
-}
-
-impl ChunkState {
-    /// Returns the current read position, from which reading can resume after a restart. It does
-    /// not cover lines that are still being collected.
-    pub fn marked(&self) -> PendingMark {
-        PendingMark { mark: self.mark.clone(), kept: self.kept.clone() }
-    }
-}
+/// The number of bytes at the end of a record file that are searched for its last frame.
+const LAST_FRAME_BYTES: u64 = 16 << 10;
 
 /// The reader of a record file that is still growing.
 pub(super) struct RecordTail {
@@ -67,6 +41,8 @@ pub(super) struct RecordTail {
     pub watch: i32,
     pub sidecar: bool,
     offset: u64,
+    /// The length of the file at the latest read.
+    pub length: u64,
     /// The offset up to which the file's disk space was freed, or `None` if the file system does
     /// not support this.
     hole: Option<u64>,
@@ -102,19 +78,13 @@ impl RecordTail {
             watch,
             sidecar: record.sidecar,
             offset: first,
+            length: first,
             hole: Some(first),
             buffer: Vec::new(),
             unread: 0,
             stdout,
             stderr,
-            pack: ChunkState {
-                chunk: ChunkBuilder::new(),
-                first_line_ms: 0,
-                skip: mark.reported_lines,
-                replacement: None,
-                kept: Arc::new(AtomicU64::new(first)),
-                mark,
-            },
+            pack: ChunkState::resume(mark),
             flush_at: None,
             dead: false,
             has_ended: record.from.end_reported,
@@ -195,10 +165,30 @@ impl RecordTail {
         let length = self.file.read_at(room, self.offset)?;
         self.unread += length;
         self.offset += length as u64;
+        let has_more = length == MAX_READ_BYTES;
+        self.length = if has_more { self.file.metadata()?.len() } else { self.offset };
         if length > 0 {
             self.touched = None;
         }
         Ok(length > 0)
+    }
+
+    /// Returns whether the file ends with a timeout of its step, without reading the frames before.
+    pub fn ends_with_timeout(&self) -> bool {
+        let mut end = vec![0; LAST_FRAME_BYTES.min(self.length) as usize];
+        let from = self.length - end.len() as u64;
+        let is_timeout = |bytes: &[u8]| {
+            let mut reader = Reader::new(bytes);
+            let Ok(Some(Frame::Ended { ended, .. })) = reader.next() else { return false };
+            ended.ending == Ending::TimeoutExceeded && reader.used() == bytes.len()
+        };
+        self.file.read_exact_at(&mut end, from).is_ok()
+            && (0..end.len()).any(|start| is_timeout(&end[start..]))
+    }
+
+    /// Returns whether the container waits for space in its record file.
+    pub fn is_writer_waiting(&self) -> bool {
+        self.touched.is_some()
     }
 
     /// Returns the buffer with the unprocessed data, and the number of bytes in it. The caller must
@@ -223,7 +213,7 @@ impl RecordTail {
 
     fn free_blocks(&mut self, size: u64) {
         let Some(hole) = self.hole else { return };
-        let end = self.pack.kept.load(Ordering::Acquire) / size * size;
+        let end = self.pack.kept() / size * size;
         if end <= hole {
             return;
         }
@@ -246,7 +236,7 @@ impl RecordTail {
     pub fn is_stalled(&mut self) -> bool {
         // If reported data is not stored safely yet, it still uses disk space. This space will be
         // freed soon.
-        if self.pack.kept.load(Ordering::Acquire) + FREE_BLOCK_BYTES < self.unread_from() {
+        if self.pack.kept() + FREE_BLOCK_BYTES < self.unread_from() {
             self.touched = None;
         }
         let stalled = !self.has_ended

@@ -17,7 +17,7 @@ use super::slow_sidecars::SIDECAR_WAIT;
 use super::{ContainerEvent, Containers, Signal};
 use crate::failure::Failure;
 use crate::pod::{ContainerPlan, PodPlan, PodRefusal};
-use crate::record::{self, AttemptMasker, Mark, RecordEvent, RecordFile, RecordFollower};
+use crate::record::{self, AttemptMasker, Mark, Pace, RecordEvent, RecordFile, RecordFollower};
 use crate::running_attempt::Attempt;
 use crate::{codes, probe};
 
@@ -133,7 +133,7 @@ enum FinishedWork {
     /// The attempt must end, because its files have exceeded a limit.
     Evicted(PodRefusal),
     DiskFull(FullDisk),
-    /// [`SIDECAR_WAIT`] has passed since the last step.
+    /// [`SIDECAR_WAIT`] has passed since the last step, or since the previous such event.
     Waited,
 }
 
@@ -149,7 +149,8 @@ impl<'a, C: Containers> ContainerLoop<'a, C> {
         let records = RecordFile::of_all(plan.containers(), marks);
         backend.copy_records(&records)?;
         let (out, record_events) = mpsc::channel(EVENT_QUEUE_CAPACITY);
-        let follower = record::follow(&records, masker.clone(), out)?;
+        let pace = Pace::new(attempt.sink.output_window(), attempt.cancel.stop.clone());
+        let follower = record::follow(&records, masker.clone(), pace, out)?;
         let gate_open = plan.sidecars.is_empty() || attempt.dir.is_gate_open();
         let container =
             |((plan, record), backend_index): ((&'a ContainerPlan, &RecordFile), usize)| {
@@ -235,7 +236,7 @@ impl<'a, C: Containers> ContainerLoop<'a, C> {
         let patience = Instant::now() + SIDECAR_WAIT;
         self.work.push(tokio::time::sleep_until(patience).map(|()| FinishedWork::Waited).boxed());
         while self.has_sidecars_to_wait_for() {
-            if Instant::now() >= patience && self.can_leave_sidecars(plan) {
+            if Instant::now() >= patience && !self.has_backlog() && self.can_leave_sidecars(plan) {
                 self.leave_sidecars().await;
                 break;
             }
@@ -246,7 +247,13 @@ impl<'a, C: Containers> ContainerLoop<'a, C> {
 
     fn has_sidecars_to_wait_for(&self) -> bool {
         let given_up = self.sidecars_until.is_none_or(|until| Instant::now() >= until);
-        !(self.running(self.sidecars()).is_empty() || self.killing && given_up)
+        !(self.running(self.sidecars()).is_empty()
+            || self.killing && given_up && !self.has_backlog())
+    }
+
+    /// Returns whether the containers may have printed output that is not reported yet.
+    fn has_backlog(&self) -> bool {
+        self.follower.is_reading() || !self.record_events.is_empty()
     }
 
     async fn wait_for_sidecars(&mut self) -> Result<(), Failure> {
@@ -314,6 +321,8 @@ impl<'a, C: Containers> ContainerLoop<'a, C> {
         // Running steps do not need the backend, so its failure can be ignored.
         let needs_backend = self.stopping || !self.starting.is_empty();
         let until = self.sidecars_until.unwrap_or_else(Instant::now);
+        let has_deadline =
+            self.sidecars_until.is_some() && (!self.killing || Instant::now() < until);
         tokio::select! {
             biased;
             () = cancel.kill.cancelled(), if !self.killing => {
@@ -350,7 +359,7 @@ impl<'a, C: Containers> ContainerLoop<'a, C> {
             () = tokio::time::sleep(SIGNAL_RETRY_INTERVAL), if !unheard.is_empty() => {
                 self.send_signals(unheard).await;
             }
-            () = tokio::time::sleep_until(until), if self.sidecars_until.is_some() => {
+            () = tokio::time::sleep_until(until), if has_deadline => {
                 if !self.killing {
                     self.killing = true;
                     self.sidecars_until = Some(Instant::now() + SIDECAR_KILL_TIMEOUT);
@@ -380,7 +389,11 @@ impl<'a, C: Containers> ContainerLoop<'a, C> {
                 self.send_signals(members).await;
             }
             FinishedWork::Ready(index) => self.mark_ready(index)?,
-            FinishedWork::Waited => {}
+            // The end of a backlog causes no event.
+            FinishedWork::Waited => {
+                self.work
+                    .push(tokio::time::sleep(SIDECAR_WAIT).map(|()| FinishedWork::Waited).boxed());
+            }
             FinishedWork::DiskFull(full) => self.full_disk = Some(full),
             FinishedWork::Evicted(refusal) => return Err(refusal.into()),
             FinishedWork::ToEnd(index) => {
