@@ -52,7 +52,10 @@ pub use glob::{Globs, MAX_SEARCH_COST, SearchCost, TooManyPatterns};
 pub use ignore::Ignore;
 pub use index::{FileState, IndexDirectory, SnapshotIndex};
 pub use inventory::{EntryKind, Fingerprint, Inventory};
-pub use layers::{AccessGrant, Conflict, MergedSnapshot, VERSIONS_DIRECTORY, merge, save_layer};
+pub use layers::{
+    AccessGrant, Conflict, Derivation, DerivedSnapshot, Edit, MergedSnapshot, Origin,
+    VERSIONS_DIRECTORY, merge, save_layer,
+};
 pub use links::{ConfinedLinks, link_destination};
 pub use local::{DamagedArea, LocalStore, StoreSize, SweepResult};
 pub use manifest::Meta;

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod common;
+mod derived;
 mod interrupted;
 mod layers;
 mod roundtrip;

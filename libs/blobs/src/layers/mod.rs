@@ -5,12 +5,13 @@
 //! say which of them a layer has changed. A layer for a directory that started empty has no marks,
 //! and is therefore an ordinary snapshot too.
 //!
-//! [`merge`] applies layers to a snapshot.
+//! [`merge`] applies layers to a snapshot. [`DerivedSnapshot`] creates a layer without a directory.
 
 mod caches;
 mod changes;
 mod conflicts;
 mod data;
+mod derive;
 mod equivalence;
 mod git;
 mod grants;
@@ -24,6 +25,7 @@ mod tree;
 mod versions;
 
 pub use conflicts::Conflict;
+pub use derive::{Derivation, DerivedSnapshot, Edit, Origin};
 pub use grants::AccessGrant;
 pub use merge::{MergedSnapshot, merge};
 pub use save::save_layer;

@@ -205,7 +205,7 @@ fn compare(
 }
 
 /// Returns marks that only contain the hard link of an entry.
-fn marks_with_link(entry: &Entry) -> Marks {
+pub(super) fn marks_with_link(entry: &Entry) -> Marks {
     let mut marks = Marks::default();
     if let Content::File { inode: Some((_, number)), .. } = entry.content {
         marks.link = number as u32 + 1;
@@ -225,43 +225,55 @@ struct Comparison<'a> {
 
 /// How the content of an entry has changed.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum ContentChange {
+pub(super) enum ContentChange {
     None,
     Appended,
     Other,
+}
+
+/// Returns the marks of an entry that has had the same kind and the attributes `old`, and whether
+/// anything has changed. Removes the content of the entry if it is the same.
+pub(super) fn mark_change(
+    old: &Meta,
+    is: &mut Entry,
+    content: ContentChange,
+    is_relinked: bool,
+) -> (Marks, bool) {
+    let (new, is_directory) = (&is.meta, is.content.is_directory());
+    let is_same_content = content == ContentChange::None;
+    // Only root can restore owners and all attributes.
+    let is_same_owner =
+        (old.uid, old.gid, &old.xattrs) == (new.uid, new.gid, &new.xattrs) || !sys::is_root();
+    let is_same_time = is_same_content && old.mtime == new.mtime;
+    let is_changed = !is_same_time || old.mode != new.mode || !is_same_owner || is_relinked;
+    let marks =
+        if is_same_content && !is_relinked { Marks::default() } else { marks_with_link(is) };
+    let marks = marks
+        .with_if(Flag::SameContent, is_same_content)
+        .with_if(Flag::SameMode, old.mode == new.mode)
+        .with_if(Flag::SameOwner, is_same_owner)
+        .with_if(Flag::SameTime, is_same_time)
+        .with_if(Flag::Relinked, is_relinked)
+        .with_if(Flag::Edited, !is_directory && (!is_same_content || new.mtime > old.mtime))
+        .with_if(
+            Flag::Appended,
+            content == ContentChange::Appended && !is_always_rewritten(&is.path),
+        );
+    if is_same_content && !is_directory {
+        is.content = Content::Fifo;
+    }
+    (marks, is_changed)
 }
 
 impl Comparison<'_> {
     /// Returns the entry for the layer with its marks, and whether anything has changed.
     fn compare_entries(&self, was: &Entry, mut is: Entry) -> Result<(Entry, Marks, bool)> {
         let content = self.compare_content(was, &is)?;
-        let is_same_content = content == ContentChange::None;
-        let is_relinked = is_same_content && self.relinked.contains(&is.path);
+        let is_relinked = content == ContentChange::None && self.relinked.contains(&is.path);
         let granted = grants::undo(&self.options.grants, was, &mut is.meta);
-        let (old, new, is_directory) = (&was.meta, &is.meta, is.content.is_directory());
-        // Only root can restore owners and all attributes.
-        let is_same_owner =
-            (old.uid, old.gid, &old.xattrs) == (new.uid, new.gid, &new.xattrs) || !sys::is_root();
-        let is_same_time = is_same_content && old.mtime == new.mtime;
-        let is_changed = !is_same_time || old.mode != new.mode || !is_same_owner || is_relinked;
-        let marks =
-            if is_same_content && !is_relinked { Marks::default() } else { marks_with_link(&is) };
-        let mut marks = marks
-            .with_if(Flag::SameContent, is_same_content)
-            .with_if(Flag::SameMode, old.mode == new.mode)
-            .with_if(Flag::SameOwner, is_same_owner)
-            .with_if(Flag::GrantedOwner, granted.is_owner)
-            .with_if(Flag::SameTime, is_same_time)
-            .with_if(Flag::Relinked, is_relinked)
-            .with_if(Flag::Edited, !is_directory && (!is_same_content || new.mtime > old.mtime))
-            .with_if(
-                Flag::Appended,
-                content == ContentChange::Appended && !is_always_rewritten(&is.path),
-            );
+        let (marks, is_changed) = mark_change(&was.meta, &mut is, content, is_relinked);
+        let mut marks = marks.with_if(Flag::GrantedOwner, granted.is_owner);
         marks.granted_mode = granted.mode;
-        if is_same_content && !is_directory {
-            is.content = Content::Fifo;
-        }
         Ok((is, marks, is_changed))
     }
 

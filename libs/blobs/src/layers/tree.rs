@@ -26,6 +26,12 @@ const PART_BYTES: usize = 128;
 pub(super) struct TreePath(Vec<u8>);
 
 impl TreePath {
+    /// Converts a relative path whose names are separated by single slashes.
+    pub fn from_relative(path: &[u8]) -> TreePath {
+        let names = path.iter().map(|byte| if *byte == b'/' { 0 } else { *byte });
+        TreePath((!path.is_empty()).then_some(0).into_iter().chain(names).collect())
+    }
+
     pub fn names(&self) -> impl DoubleEndedIterator<Item = &[u8]> {
         self.0.split(|byte| *byte == 0).filter(|name| !name.is_empty())
     }
