@@ -31,6 +31,8 @@ struct ChunkTarget<'t, 'a> {
     length: u32,
     /// The length of the whole chunk.
     of: u32,
+    /// The hash of the needed part.
+    hash: ChunkId,
 }
 
 /// Runs a worker thread, which writes the queued file parts until the queue is closed.
@@ -79,7 +81,8 @@ fn write(shared: &RestoreContext<'_>, job: &[FilePart<'_>], buffer: &mut Vec<u8>
                 if wants.is_empty() {
                     ids.push(id);
                 }
-                wants.push(ChunkTarget { target, file: file.clone(), offset, from, length, of });
+                let (file, hash) = (file.clone(), *hash);
+                wants.push(ChunkTarget { target, file, offset, from, length, of, hash });
             }
             offset += u64::from(length);
         }
@@ -98,6 +101,12 @@ fn write(shared: &RestoreContext<'_>, job: &[FilePart<'_>], buffer: &mut Vec<u8>
                     id: packed.id,
                     reason: "its length does not match the manifest",
                 })?;
+                // Indexes and cache keys rely on this hash. That of a whole chunk is already checked.
+                let is_checked = want.hash == packed.id && want.length == want.of;
+                if !is_checked && ChunkId::of(part) != want.hash {
+                    let reason = "a file does not match its hash".to_owned();
+                    return Err(Error::Manifest { snapshot: shared.snapshot.0, reason });
+                }
                 want.file
                     .write_all_at(part, want.offset)
                     .map_err(|error| want.target.failed("write", error))?;

@@ -120,7 +120,7 @@ pub fn restore_into(
     if uses_marker {
         create_marker(&top, dir)?;
     }
-    let shared = RestoreContext::new(dir, &top, store, previous, options);
+    let shared = RestoreContext::new(dir, &top, id, store, previous, options);
     let counts = write_entries(&shared, |writer| {
         while let Some(record) = selection.next(&mut manifest)? {
             writer.push(record)?;

@@ -8,11 +8,12 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use tenon_confined::Selection;
 
 use crate::index::IndexEntry;
-use crate::{ChunkStore, Error, Options, Result, SnapshotIndex, sys};
+use crate::{ChunkStore, Error, Options, Result, SnapshotId, SnapshotIndex, sys};
 
 pub(super) struct RestoreContext<'a> {
     pub root: &'a Path,
     pub top: &'a OwnedFd,
+    pub snapshot: SnapshotId,
     pub store: &'a dyn ChunkStore,
     pub previous: Option<&'a SnapshotIndex>,
     pub options: &'a Options,
@@ -40,6 +41,7 @@ impl<'a> RestoreContext<'a> {
     pub fn new(
         root: &'a Path,
         top: &'a OwnedFd,
+        snapshot: SnapshotId,
         store: &'a dyn ChunkStore,
         previous: Option<&'a SnapshotIndex>,
         options: &'a Options,
@@ -47,6 +49,7 @@ impl<'a> RestoreContext<'a> {
         RestoreContext {
             root,
             top,
+            snapshot,
             store,
             previous,
             options,

@@ -8,10 +8,8 @@
 mod prune;
 mod selected;
 
-use std::fs::Metadata;
 use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -96,7 +94,7 @@ pub fn update(
             (SnapshotId(ChunkId([0; 32])), &no_chunks as &dyn ChunkStore, Some(selection))
         }
     };
-    let mut shared = RestoreContext::new(dir, &top, store, previous, options);
+    let mut shared = RestoreContext::new(dir, &top, id, store, previous, options);
     (shared.is_tree, shared.selection) = (true, selection);
     let mut has_overlay_marks = false;
     let (meta, counts) = match selection {
@@ -136,17 +134,6 @@ pub fn update(
             || counts.longest_path > MAX_OVERLAY_PATH
             || shared.has_sparse_files.load(Ordering::Relaxed),
     })
-}
-
-/// Returns whether the file at `path` is still as [`update`] has left it. `found` is its metadata.
-pub fn is_unchanged(index: &SnapshotIndex, path: &Path, found: &Metadata) -> bool {
-    let times =
-        ((found.mtime(), found.mtime_nsec() as u32), (found.ctime(), found.ctime_nsec() as u32));
-    found.is_file()
-        && index.get(path.as_os_str().as_bytes()).is_some_and(|known| {
-            let seen = known.seen;
-            (seen.inode, seen.size, (seen.mtime, seen.ctime)) == (found.ino(), found.len(), times)
-        })
 }
 
 /// Gives the directory `to` the owner, permissions, attributes and modification time of `from`.
