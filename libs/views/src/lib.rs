@@ -22,6 +22,8 @@ mod provide;
 mod release;
 mod request;
 mod state;
+#[cfg(test)]
+mod tests;
 mod view;
 
 pub use overlay::TouchedPaths;

@@ -28,7 +28,7 @@ pub struct UnchangedFiles(SnapshotIndex);
 impl UnchangedFiles {
     /// `path` is relative to the view, and `found` is the current metadata of this entry.
     pub fn contains(&self, path: &Path, found: &Metadata) -> bool {
-        tenon_blobs::trees::is_unchanged(&self.0, path, found)
+        found.is_file() && self.0.hash(path, &found.into()).is_some()
     }
 }
 
