@@ -3,7 +3,10 @@
 use std::io::{self, ErrorKind, Read as _};
 use std::path::{Path, PathBuf};
 
-use tenon_confined::{ConfinedDir, Entry, SelectedEntry, Visit, WalkEntry, WalkLimits};
+use tenon_blobs::{FileState, ScanEntry, ScanKind, ScanLimits};
+use tenon_confined::{
+    ConfinedDir, Entry, SelectedContent, SelectedEntry, SelectedFile, Visit, WalkEntry, WalkLimits,
+};
 
 const MAX_DEPTH: usize = 250;
 /// The maximum total length of the paths and of the files that are held in memory, in bytes.
@@ -21,6 +24,12 @@ pub struct CopyLimits {
 impl Default for CopyLimits {
     fn default() -> CopyLimits {
         CopyLimits { entries: 2_000_000, total_bytes: 64 << 30, file_bytes: 64 << 30 }
+    }
+}
+
+impl CopyLimits {
+    pub(crate) fn for_scan(self, is_cancelled: &(dyn Fn() -> bool + Sync)) -> ScanLimits<'_> {
+        ScanLimits { entries: self.entries, depth: MAX_DEPTH, is_cancelled }
     }
 }
 
@@ -121,6 +130,30 @@ impl<'a> EntryList<'a> {
         }
         Ok(())
     }
+}
+
+/// Converts a file, link or directory.
+pub(crate) fn to_selected(entry: ScanEntry) -> SelectedEntry {
+    let to_nanoseconds = |(seconds, part): (i64, u32)| {
+        seconds.saturating_mul(1_000_000_000).saturating_add(part.into())
+    };
+    let FileState { size: bytes, inode, mtime, ctime } = entry.state;
+    let content = match entry.kind {
+        ScanKind::File => {
+            let changed_ns = to_nanoseconds(ctime);
+            SelectedContent::File(SelectedFile {
+                origin: None,
+                bytes,
+                inode,
+                changed_ns,
+                hash: None,
+            })
+        }
+        ScanKind::Symlink(target) => SelectedContent::Link(target),
+        _ => return SelectedEntry::directory(entry.path),
+    };
+    let (mode, modified_ns) = (entry.meta.mode.into(), to_nanoseconds(mtime));
+    SelectedEntry { path: entry.path, mode, modified_ns, owner: None, content }
 }
 
 fn exceeded(limit: &str) -> io::Error {

@@ -63,9 +63,14 @@ impl IgnoreRules {
         self.budget.has_unread_excludes
     }
 
+    /// Returns the repository that contains a directory.
+    pub(crate) fn find_repository(&mut self, directory: &Path) -> Option<Arc<Repository>> {
+        self.rules_for(directory).repository.clone()
+    }
+
     /// Returns whether a path is a tracked file or a submodule.
     pub(crate) fn is_in_index(&mut self, path: &Path) -> bool {
-        let repository = path.parent().and_then(|parent| self.rules_for(parent).repository.clone());
+        let repository = path.parent().and_then(|parent| self.find_repository(parent));
         repository.is_some_and(|repository| {
             path.strip_prefix(&repository.root).is_ok_and(|path| repository.is_in_index(path))
         })

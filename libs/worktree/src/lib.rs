@@ -20,7 +20,7 @@ mod references;
 mod repository;
 mod write;
 
-pub use clean_copy::{CleanFiles, mark_as_tracked, select_repository};
+pub use clean_copy::{CleanFiles, CleanRules, select_repository, tracked_list};
 pub use config::GitConfig;
 pub use directories::{GitDirectories, Scope};
 pub use entry_list::CopyLimits;

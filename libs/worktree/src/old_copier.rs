@@ -6,7 +6,7 @@ use std::{fs, io};
 
 use tenon_confined::{ConfinedDir, SelectedEntry, Selection, Visit, WalkEntry, WalkLimits};
 
-use crate::{CleanFiles, CopyLimits, Scope, mark_as_tracked, select_repository, write_selection};
+use crate::{CleanFiles, CopyLimits, Scope, select_repository, write_selection};
 
 pub struct Copier<'a>(CopyLimits, &'a dyn Fn() -> bool);
 
@@ -31,17 +31,25 @@ pub struct CopiedFiles {
 
 impl CopiedFiles {
     pub fn mark_as_tracked(&self, target: &Path) -> io::Result<()> {
-        let mut selection = self.selection.clone();
-        mark_as_tracked(&mut selection.entries);
-        selection.entries.retain(|entry| entry.path == Path::new(".tenon-tracked"));
-        write_selection(&selection, target)
+        if target.join(".git").exists() {
+            return Ok(());
+        }
+        let paths = self.selection.entries.iter().map(|it| it.path.as_os_str().as_encoded_bytes());
+        fs::write(target.join(".tenon-tracked"), paths.collect::<Vec<_>>().join(&0))
     }
 }
 
 impl CleanCopy<'_> {
     pub fn create(self, copier: Copier<'_>) -> io::Result<CopiedFiles> {
-        let CleanFiles { selection, warnings } =
-            CleanFiles::select(self.source, &self.scope, copier.0, self.is_excluded, copier.1)?;
+        let CleanFiles { mut selection, warnings } =
+            CleanFiles::select(self.source, &self.scope, copier.0, &[], &|| false)?;
+        selection.entries.retain(|entry| {
+            let mut paths = entry.path.ancestors().filter(|path| path.file_name().is_some());
+            !paths.any(|path| {
+                let is_in_git = path.parent().into_iter().flatten().any(|name| name == ".git");
+                !is_in_git && (self.is_excluded)(path, false)
+            })
+        });
         fs::create_dir(self.target)?;
         write_selection(&selection, self.target)?;
         Ok(CopiedFiles { warnings, selection })

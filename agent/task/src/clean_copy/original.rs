@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use tenon_blobs::{Error, Options};
-use tenon_confined::{ConfinedDir, Selection};
+use tenon_blobs::{Error, FileState, Options, SnapshotIndex};
+use tenon_confined::{ConfinedDir, SelectedContent, SelectedFile, Selection};
 use tenon_views::{Access, Pool, Request, Source};
 use tenon_worktree::{CleanFiles, CopyLimits, Scope};
 
@@ -16,6 +16,7 @@ use crate::directories::make_dir;
 
 /// The number of snapshots whose warnings are kept.
 const MAX_KNOWN_VERSIONS: usize = 256;
+const SECOND_NS: i64 = 1_000_000_000;
 
 type Warnings = BTreeSet<&'static str>;
 
@@ -68,8 +69,18 @@ impl Original {
             }
         };
         let selected = RefCell::new(selected);
-        let select =
-            &|| selected.take().map_or_else(|| Ok(self.select(&copy.options)?.selection), Ok);
+        let select = &|| {
+            let mut selection = match selected.take() {
+                Some(selection) => selection,
+                None => self.select(&copy.options)?.selection,
+            };
+            if let Some(index) =
+                copy.pool.open(&self.root).ok().flatten().and_then(|view| view.index())
+            {
+                add_hashes(&mut selection, &self.root, &index);
+            }
+            Ok(selection)
+        };
         copy.provide(Source::Named { version: &version, select }).map(|()| warnings)
     }
 
@@ -89,9 +100,8 @@ impl Original {
         // Tenon's state directory, which contains the agent's, can be inside the project.
         let own = data_dir.ancestors().take(2).filter_map(|path| path.strip_prefix(source).ok());
         let own: Vec<&Path> = own.collect();
-        let is_excluded = &mut |path: &Path, _: bool| own.contains(&path);
         let is_cancelled = &|| options.cancel.load(Ordering::Relaxed);
-        CleanFiles::select(source, &scope, self.limits, is_excluded, is_cancelled)
+        CleanFiles::select(source, &scope, self.limits, &own, is_cancelled)
     }
 }
 
@@ -109,6 +119,21 @@ impl CopyRequest {
             Error::NoSpace { .. } => ErrorKind::StorageFull.into(),
             error => io::Error::other(error),
         })
+    }
+}
+
+/// Enters the hashes that the index of a restored snapshot has, so that the files which another snapshot
+/// has in common with it are neither read nor written. `volume` is the root of the snapshot.
+fn add_hashes(selection: &mut Selection, volume: &Path, index: &SnapshotIndex) {
+    let Ok(prefix) = selection.root.strip_prefix(volume) else { return };
+    let split = |time: i64| (time.div_euclid(SECOND_NS), time.rem_euclid(SECOND_NS) as u32);
+    for entry in &mut selection.entries {
+        if let SelectedContent::File(file @ SelectedFile { origin: None, .. }) = &mut entry.content
+        {
+            let (mtime, ctime) = (split(entry.modified_ns), split(file.changed_ns));
+            let state = FileState { size: file.bytes, inode: file.inode, mtime, ctime };
+            file.hash = index.hash(&prefix.join(&entry.path), &state).map(|hash| hash.0);
+        }
     }
 }
 

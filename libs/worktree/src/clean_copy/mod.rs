@@ -5,29 +5,20 @@
 //! selection fails.
 
 mod history;
+mod rules;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeSet;
-use std::io::{self, Read as _};
-use std::os::unix::ffi::OsStrExt as _;
+use std::io;
 use std::path::{Path, PathBuf};
 
-use tenon_confined::{
-    ConfinedDir, SelectedContent, SelectedEntry, Selection, Visit, Visitor, WalkEntry,
-};
+use tenon_blobs::{Choice, Error, OpenDirectory, Scan, ScanEntry, Selector};
+use tenon_confined::Selection;
 
-use crate::entry_list::{EntryList, unless_missing};
-use crate::{CopyLimits, IgnoreRules, Scope};
-
-/// The file that lists the tracked files of a copy without `.git`, with a null byte after each path.
-const TRACKED_LIST: &str = ".tenon-tracked";
-/// The maximum length of this file, in bytes.
-const MAX_LIST_BYTES: u64 = 256 << 20;
-/// The directory through which the tasks of imported pipelines exchange files.
-const EXCHANGE_DIRECTORY: &str = ".tenon-artifacts";
-/// Only so many bytes of a `.gitattributes` are searched for the filter of Git LFS.
-const MAX_ATTRIBUTES_BYTES: u64 = 1 << 20;
+use crate::entry_list::{EntryList, to_selected};
+use crate::{CopyLimits, Scope};
+pub use rules::{CleanRules, tracked_list};
 
 const SPARSE_WARNING: &str = "it is a sparse checkout, so a clone has more files";
 const SUBMODULE_WARNING: &str =
@@ -45,53 +36,39 @@ pub struct CleanFiles {
 }
 
 impl CleanFiles {
-    /// Selects the files of `source`, which is an absolute path without links. `is_excluded` leaves out
-    /// further entries, by their relative path and whether they are directories.
+    /// Selects the files of `source`, which is an absolute path without links. `excluded` has the
+    /// relative paths of further entries to leave out.
     pub fn select(
         source: &Path,
         scope: &Scope,
         limits: CopyLimits,
-        is_excluded: &mut dyn FnMut(&Path, bool) -> bool,
-        is_cancelled: &dyn Fn() -> bool,
+        excluded: &[&Path],
+        is_cancelled: &(dyn Fn() -> bool + Sync),
     ) -> io::Result<CleanFiles> {
-        let root = ConfinedDir::open_without_links(source)?;
-        let listed = unless_missing(root.read(TRACKED_LIST, MAX_LIST_BYTES))?;
-        let tracked = listed.iter().flat_map(|list| list.split(|byte| *byte == 0));
-        let tracked = tracked.take(limits.entries).map(<[u8]>::to_vec).collect();
-        let mut rules = IgnoreRules::new(scope.clone());
-        let has_repository = rules.add_top_directory_with_files(source, tracked);
-        let list = EntryList::new(source, limits, is_cancelled);
-        let warnings = BTreeSet::new();
-        let mut walk =
-            CleanWalk { source, scope, is_excluded, list, rules, has_repository, warnings };
-        root.walk(walk.list.walk_limits(), &mut walk)?;
-        walk.rules.check_complete()?;
-        let is_local = walk.is_local();
-        let mut warnings = walk.warnings;
-        let selection = Selection { root: source.to_owned(), entries: walk.list.entries };
-        warnings.extend(walk.rules.has_unread_excludes().then_some(EXCLUDES_WARNING));
-        warnings.extend((is_local && has_lfs_pointers(&selection)).then_some(LFS_WARNING));
+        let selector = CleanSelector { rules: CleanRules::new(source, scope)?, excluded };
+        let scan =
+            Scan::of(selector.rules.root(), source, &selector, (), limits.for_scan(is_cancelled));
+        let mut scan = scan.map_err(|error| match error {
+            Error::TooLarge { limit } => {
+                io::Error::other(format!("its {} exceed the limit of {limit}", limit.name))
+            }
+            error => io::Error::other(error),
+        })?;
+        let (finished, mut warnings) = (selector.rules.finish(&mut scan), BTreeSet::new());
+        let mut list = EntryList::new(source, limits, is_cancelled);
+        for entry in scan.entries.into_iter().skip(1) {
+            if entry.name() == ".git" {
+                warnings.extend(select_history(source, &entry.path, scope, &mut list)?);
+            } else {
+                list.push(to_selected(entry))?;
+            }
+        }
+        // The error about a repository is more precise than the one about its index.
+        warnings.extend(finished?);
+        let selection = Selection { root: source.to_owned(), entries: list.entries };
         selection.wait_for_later_time();
         Ok(CleanFiles { selection, warnings })
     }
-}
-
-/// Ensures that a clean copy of a selection's copy has the same files. Without `.git`, it would
-/// otherwise lack the tracked files that match a pattern in `.gitignore`.
-pub fn mark_as_tracked(entries: &mut Vec<SelectedEntry>) {
-    let find = |name: &str| entries.binary_search_by(|entry| (*entry.path).cmp(Path::new(name)));
-    let (Err(_), Err(position)) = (find(".git"), find(TRACKED_LIST)) else { return };
-    let files = entries.iter().filter(|entry| entry.content != SelectedContent::Directory);
-    let paths = files.flat_map(|entry| entry.path.as_os_str().as_bytes().iter().chain(&[0]));
-    let content = SelectedContent::Generated(paths.copied().collect());
-    let list = SelectedEntry {
-        path: TRACKED_LIST.into(),
-        mode: 0o644,
-        modified_ns: 0,
-        owner: None,
-        content,
-    };
-    entries.insert(position, list);
 }
 
 /// Returns the sorted entries of a repository that depends on no other directory, and has neither
@@ -104,119 +81,42 @@ pub fn select_repository(
     is_cancelled: &dyn Fn() -> bool,
 ) -> io::Result<CleanFiles> {
     let mut list = EntryList::new(root, CopyLimits::default(), is_cancelled);
-    let is_sparse = history::select_history(&find_tree(root, git_path), scope, git_path, &mut list)
-        .map_err(|error| add_path(git_path, &error))?;
+    let warnings = select_history(root, git_path, scope, &mut list)?.into_iter().collect();
     Ok(CleanFiles {
         selection: Selection { root: root.to_owned(), entries: list.entries },
-        warnings: is_sparse.then_some(SPARSE_WARNING).into_iter().collect(),
+        warnings,
     })
 }
 
-struct CleanWalk<'a> {
-    source: &'a Path,
-    scope: &'a Scope,
-    is_excluded: &'a mut dyn FnMut(&Path, bool) -> bool,
-    list: EntryList<'a>,
-    rules: IgnoreRules,
-    /// Whether the top directory belongs to a repository.
-    has_repository: bool,
-    warnings: BTreeSet<&'static str>,
-}
-
-impl Visitor for CleanWalk<'_> {
-    fn enter(&mut self, entry: &WalkEntry<'_>) -> io::Result<Visit> {
-        self.select_entry(entry).map_err(|error| add_path(entry.path, &error))
-    }
-
-    /// The only empty directories of a clone are submodules that are not checked out.
-    fn leave(&mut self, directory: &WalkEntry<'_>) -> io::Result<()> {
-        if self.list.entries.last().is_none_or(|last| last.path != directory.path) {
-            return Ok(());
-        }
-        if !self.rules.is_in_index(&self.source.join(directory.path)) {
-            self.list.entries.pop();
-        } else if self.is_local() {
-            self.warnings.insert(SUBMODULE_WARNING);
-        }
-        Ok(())
+/// Adds the entries of the repository at `git_path` to a list, and returns a warning about it.
+fn select_history(
+    root: &Path,
+    git_path: &Path,
+    scope: &Scope,
+    list: &mut EntryList<'_>,
+) -> io::Result<Option<&'static str>> {
+    let tree: PathBuf = root.iter().chain(git_path.parent().into_iter().flatten()).collect();
+    match history::select_history(&tree, scope, git_path, list) {
+        Ok(is_sparse) => Ok(is_sparse.then_some(SPARSE_WARNING)),
+        Err(error) => Err(io::Error::new(error.kind(), format!("{git_path:?}: {error}"))),
     }
 }
 
-impl CleanWalk<'_> {
-    fn select_entry(&mut self, entry: &WalkEntry<'_>) -> io::Result<Visit> {
-        let is_git = entry.name == ".git";
-        if (self.is_excluded)(entry.path, is_git || entry.metadata.is_dir()) {
-            return Ok(Visit::Skip);
-        }
-        if is_git {
-            let tree = find_tree(self.source, entry.path);
-            let is_sparse = history::select_history(&tree, self.scope, entry.path, &mut self.list)?;
-            self.warnings.extend(is_sparse.then_some(SPARSE_WARNING));
-            return Ok(Visit::Skip);
-        }
-        if self.is_ignored(entry) {
-            return Ok(Visit::Skip);
-        }
-        let path = entry.path.to_owned();
-        if entry.metadata.is_dir() {
-            self.list.push(SelectedEntry::directory(path))?;
-        } else if entry.metadata.is_file() {
-            self.list.push(SelectedEntry::file(path, None, entry.metadata))?;
-        } else if entry.metadata.is_symlink()
-            && let Some(target) = unless_missing(entry.read_link())?
-        {
-            self.list.push(SelectedEntry::link(path, target, entry.metadata))?;
-        }
-        Ok(Visit::Enter)
+struct CleanSelector<'a> {
+    rules: CleanRules,
+    excluded: &'a [&'a Path],
+}
+
+impl Selector for CleanSelector<'_> {
+    type State = ();
+
+    fn select(&self, entry: &ScanEntry, _: &OpenDirectory<'_>, (): &mut ()) -> io::Result<Choice> {
+        Ok(if self.excluded.contains(&&*entry.path) || self.rules.is_omitted(entry) {
+            Choice::Skip
+        } else if entry.name() == ".git" {
+            Choice::Keep
+        } else {
+            Choice::Enter(())
+        })
     }
-
-    /// In a checkout on a cluster, submodules and LFS files are only missing on request.
-    fn is_local(&self) -> bool {
-        matches!(self.scope, Scope::Machine)
-    }
-
-    fn is_ignored(&mut self, entry: &WalkEntry<'_>) -> bool {
-        let source = self.source.join(entry.path);
-        entry.depth == 0 && (entry.name == TRACKED_LIST || entry.name == EXCHANGE_DIRECTORY)
-            || self.rules.is_ignored(&source, entry.metadata.is_dir())
-            || !self.has_repository && is_tool_output(entry) && !self.rules.is_tracked(&source)
-    }
-}
-
-/// Returns the absolute path of the working tree that contains the entry `.git` at a relative path.
-fn find_tree(root: &Path, git_path: &Path) -> PathBuf {
-    root.iter().chain(git_path.parent().into_iter().flatten()).collect()
-}
-
-fn add_path(path: &Path, error: &io::Error) -> io::Error {
-    io::Error::new(error.kind(), format!("{path:?}: {error}"))
-}
-
-/// Returns whether a project uses Git LFS, and has a pointer in place of a file.
-fn has_lfs_pointers(selection: &Selection) -> bool {
-    let mut reader = selection.reader();
-    let mut read = |entry: &SelectedEntry| {
-        let mut text = Vec::new();
-        if let SelectedContent::File(file) = &entry.content
-            && let Ok(Some(file)) = reader.open(&entry.path, file)
-        {
-            // An unreadable file makes the copy fail.
-            let _ = file.take(MAX_ATTRIBUTES_BYTES).read_to_end(&mut text);
-        }
-        text
-    };
-    let entries = || selection.entries.iter();
-    entries()
-        .filter(|entry| entry.path.as_os_str().as_bytes().ends_with(b".gitattributes"))
-        .any(|entry| String::from_utf8_lossy(&read(entry)).contains("filter=lfs"))
-        && entries()
-            .filter(|entry| (120..150).contains(&entry.bytes()))
-            .any(|entry| read(entry).starts_with(b"version https://git-lfs."))
-}
-
-/// Returns whether a package manager or a compiler has certainly created a directory.
-fn is_tool_output(entry: &WalkEntry<'_>) -> bool {
-    let contains = |marker: &str| entry.parent.metadata(Path::new(entry.name).join(marker)).is_ok();
-    entry.metadata.is_dir()
-        && (entry.name == "node_modules" || contains("CACHEDIR.TAG") || contains("pyvenv.cfg"))
 }

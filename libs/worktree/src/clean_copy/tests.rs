@@ -42,7 +42,7 @@ impl Home {
 
     fn select(&self, from: &str, scope: &Scope) -> io::Result<CleanFiles> {
         let source = self.path.join(from);
-        CleanFiles::select(&source, scope, CopyLimits::default(), &mut |_, _| false, &|| false)
+        CleanFiles::select(&source, scope, CopyLimits::default(), &[], &|| false)
     }
 
     fn write(&self, selection: &Selection, to: &str) {
@@ -51,13 +51,13 @@ impl Home {
         write_selection(selection, &self.path.join(to)).unwrap();
     }
 
-    fn copy(&self, from: &str, to: &str, scope: Scope) -> io::Result<CleanFiles> {
-        self.select(from, &scope).inspect(|files| self.write(&files.selection, to))
+    fn copy(&self, from: &str, to: &str, scope: &Scope) -> io::Result<CleanFiles> {
+        self.select(from, scope).inspect(|files| self.write(&files.selection, to))
     }
 
     /// Copies a directory as an agent copies a claim.
     fn copy_claim(&self, from: &str, to: &str) -> io::Result<CleanFiles> {
-        self.copy(from, to, Scope::Directory(self.path.join(from)))
+        self.copy(from, to, &Scope::Directory(self.path.join(from)))
     }
 }
 
@@ -72,7 +72,7 @@ fn a_copy_equals_a_clone_with_the_uncommitted_changes() {
             home.run(tree, "git checkout -b a/b; git tag -am note v2; git branch c/d");
             home.run(tree, "git commit --allow-empty -m second; rm gone; touch new a.log");
             let expected = home.run(tree, state);
-            home.copy(tree, "upload", Scope::Machine).unwrap();
+            home.copy(tree, "upload", &Scope::Machine).unwrap();
             home.copy_claim("upload", "copy").unwrap();
             home.run(".", "rm -rf main linked upload");
             let files = ".gitignore app app/.gitignore app/kept.tmp app/main link new";
@@ -92,7 +92,7 @@ fn submodules_keep_their_history_and_their_ignore_rules() {
     let state = "git submodule status; git status -s; git -C a describe --tags";
     let expected = home.run("outer", state);
     home.copy_claim("outer", "copy").unwrap();
-    home.copy("outer/a", "module", Scope::Machine).unwrap();
+    home.copy("outer/a", "module", &Scope::Machine).unwrap();
     home.run(".", "rm -rf outer; test ! -e copy/a/x.log; git -C module describe --tags");
     assert_eq!(home.run("copy", state), expected);
 }
@@ -100,9 +100,10 @@ fn submodules_keep_their_history_and_their_ignore_rules() {
 #[test]
 fn a_subdirectory_follows_the_rules_of_its_repository_even_after_an_upload() {
     let home = Home::new("");
-    let mut selection = home.select("main/app", &Scope::Machine).unwrap().selection;
-    mark_as_tracked(&mut selection.entries);
-    home.write(&selection, "upload");
+    home.copy("main/app", "upload", &Scope::Machine).unwrap();
+    let upload = home.path.join("upload");
+    let list = tracked_list(&Scan::with_options(&upload, &Default::default()).unwrap()).unwrap();
+    fs::write(upload.join(&list.path), list.generated_content().unwrap()).unwrap();
     home.run("upload", "touch later.tmp");
     home.copy_claim("upload", "copy").unwrap();
     assert_eq!(home.run("copy", LIST), ".gitignore kept.tmp main");
@@ -135,7 +136,7 @@ fn the_stash_is_omitted_and_other_differences_are_reported() {
     home.run("main", "git submodule add ./ module; git submodule deinit -f module");
     home.run("main", "printf 'version https://git-lfs.%0100d' 0 > large");
     home.run("main", "echo 'large filter=lfs' > .gitattributes");
-    let warnings = home.copy("main", "copy", Scope::Machine).unwrap().warnings;
+    let warnings = home.copy("main", "copy", &Scope::Machine).unwrap().warnings;
     assert_eq!(warnings, [EXCLUDES_WARNING, SUBMODULE_WARNING, LFS_WARNING].into());
     assert!(!home.run("copy", "git show-ref").contains("stash"));
 }
@@ -150,7 +151,7 @@ fn a_damaged_or_foreign_repository_is_an_error() {
     ] {
         let home = Home::new("");
         home.run(".", script);
-        let error = home.copy("tree", "copy", Scope::Machine).unwrap_err().to_string();
+        let error = home.copy("tree", "copy", &Scope::Machine).unwrap_err().to_string();
         assert!(error.contains(expected), "{script}: {error}");
         assert!(home.copy_claim("tree", "other").is_err(), "{script}");
     }
