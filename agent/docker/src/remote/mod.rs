@@ -12,6 +12,7 @@
 
 mod abandoned;
 mod connection;
+mod homes;
 pub mod image;
 mod mirror;
 mod upload;
