@@ -35,6 +35,7 @@ pub(crate) async fn run(
     cancel: &Cancel,
 ) {
     sink.chunk_store.get_or_init(|| workspaces.chunk_store());
+    let _demand = workspaces.announce(task);
     let wait_for_slot = || {
         cancel.stop.run_until_cancelled(async {
             // Attempts that follow a Kubernetes cluster need no slot. Otherwise, the observers of
@@ -111,7 +112,7 @@ async fn report_end(
     used.take_back(backend).await;
     let uses = {
         let directories = used.directories_to_save();
-        let save = workspaces.save(&mut used, &outcome, sink, cancel);
+        let save = workspaces.save(backend, &mut used, &outcome, sink, cancel);
         read_with_access(backend.cache_support(), &directories, save).await
     };
     let inputs = sink.inputs_use();
@@ -124,6 +125,7 @@ async fn report_end(
         // The main loop runs longer than the attempts, so the channel is open.
         let _ = sink.reports.send(AttemptMessage::Save(Box::new(saves))).await;
     }
+    workspaces.release(backend, &sink.attempt.run_id, used).await;
 }
 
 /// Continues an attempt after a restart of the agent, until the attempt has ended.

@@ -2,7 +2,7 @@
 //!
 //! | shortage | deleted, in this order |
 //! |---|---|
-//! | mild | Homes that were not used for an hour, downloads, cached directories and Git mirrors |
+//! | mild | Homes that were not used for an hour, idle trees, downloads, cached directories and Git mirrors |
 //! | severe | All other idle homes of runs, and then those of shared claims |
 
 use std::path::PathBuf;
@@ -48,7 +48,7 @@ enum Homes {
 }
 
 impl SpaceKeeper {
-    /// Runs until it is dropped.
+    /// Runs until it is dropped. Needs a thread of its own.
     pub async fn run(self) {
         let (mut last_pass, mut last_failure) = (None, None);
         let mut remaining = Shortage::None;
@@ -92,7 +92,9 @@ impl SpaceKeeper {
         if may_ask {
             asked = self.evict_homes(Homes::Stale, floor).await;
         }
-        if Shortage::measure(&self.data_dir, floor) >= Shortage::Mild {
+        let lacks_space = || Shortage::measure(&self.data_dir, floor) >= Shortage::Mild;
+        while lacks_space() && self.evict_tree() {}
+        if lacks_space() {
             self.workspaces.clear_downloads().await;
             directory_caches::evict(&*self.backend, floor).await;
         }
@@ -102,6 +104,15 @@ impl SpaceKeeper {
             self.evict_homes(Homes::All, floor).await?;
         }
         Ok(())
+    }
+
+    /// Returns whether the pool had something to delete. Blocks the thread.
+    fn evict_tree(&self) -> bool {
+        let evicted = self.backend.views().map_or(Ok(false), |views| views.pool().evict_oldest());
+        evicted.unwrap_or_else(|error| {
+            tracing::warn!(%error, "cannot evict the unused files of workspaces");
+            false
+        })
     }
 
     async fn evict_homes(&self, homes: Homes, floor: u64) -> tenon_client::Result<()> {

@@ -39,6 +39,9 @@ impl MainLoop {
             let workspaces = self.workspaces.clone();
             self.housekeeping.spawn(on_own_thread(async move {
                 workspaces.evict_downloads().await;
+                if let Some(views) = backend.views() {
+                    views.clean_up().await;
+                }
                 let evicted = evict(&*backend, floor).await;
                 let mut done = backend.run_housekeeping(&needed).await;
                 done.extend((evicted > 0).then(|| format!("evicted {evicted} cached directories")));

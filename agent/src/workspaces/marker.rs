@@ -12,16 +12,19 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use tenon_proto::agent::v1::ClaimUse;
-use tenon_proto::agent::v1::claim_use::From;
+use tenon_proto::agent::v1::claim_use::{From, Kind};
 use tenon_task::directories::make_dir;
 use tenon_task::owner::boot_id;
 
 use super::is_whole;
 
+/// The version of a copy that its attempt can change. No other attempt expects it.
+const PRIVATE: &str = "private";
+
 /// Identifies which version of a persistent workspace (claim) a directory contains.
 ///
 /// It consists of the owning run's ID, the number of times the workspace has moved between agents,
-/// and the machine's boot ID.
+/// and the machine's boot ID. The marker of a copy also names its snapshot.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Marker {
     home: String,
@@ -31,7 +34,11 @@ pub(super) struct Marker {
 impl Marker {
     /// Returns the marker for the version of a claim that the coordinator expects.
     pub fn of(claim_use: &ClaimUse) -> Marker {
-        Marker { home: format!("{} {}", claim_use.owner, claim_use.moves), boot: boot_id() }
+        let mut home = format!("{} {}", claim_use.owner, claim_use.moves);
+        if let (Kind::Copy, Some(From::Snapshot(snapshot))) = (claim_use.kind(), &claim_use.from) {
+            home = format!("{home} {snapshot}");
+        }
+        Marker { home, boot: boot_id() }
     }
 
     /// Returns whether `dir` contains the expected version of a workspace.
@@ -42,12 +49,17 @@ impl Marker {
         let has_copy = matches!(claim_use.from, Some(From::Snapshot(_)));
         let is_current =
             |found: Marker| found.home == self.home && (found.boot == self.boot || !has_copy);
-        Marker::read(dir).is_some_and(is_current) && is_whole(dir)
+        !is_private(claim_use) && Marker::read(dir).is_some_and(is_current) && is_whole(dir)
     }
 
     /// Returns whether `dir` had the expected version, possibly before a reboot.
     pub fn has_same_version(&self, dir: &Path) -> bool {
         Marker::read(dir).is_some_and(|found| found.home == self.home) && is_whole(dir)
+    }
+
+    /// Returns whether the machine has restarted since `dir` got its files.
+    pub fn is_of_earlier_boot(dir: &Path) -> bool {
+        Marker::read(dir).is_none_or(|found| found.boot != boot_id())
     }
 
     fn read(dir: &Path) -> Option<Marker> {
@@ -56,10 +68,14 @@ impl Marker {
         Some(Marker { home: home.to_owned(), boot: boot.to_owned() })
     }
 
-    /// Writes the marker file that records which workspace version `dir` contains. The directory's
-    /// files must already be synced to disk.
-    pub fn write(&self, dir: &Path) -> io::Result<()> {
-        write_durably(&beside(dir, "home"), format!("{} {}\n", self.home, self.boot).as_bytes())
+    /// Writes the marker file that records which workspace version `dir` contains.
+    pub fn write(&self, dir: &Path, claim_use: &ClaimUse) -> io::Result<()> {
+        let home = if is_private(claim_use) { PRIVATE } else { &self.home };
+        let (file, text) = (beside(dir, "home"), format!("{home} {}\n", self.boot));
+        match claim_use.kind() {
+            Kind::Copy => fs::write(file, text),
+            Kind::Home | Kind::RepairedHome => write_durably(&file, text.as_bytes()),
+        }
     }
 
     /// Records that an attempt has just used `dir`.
@@ -83,20 +99,27 @@ impl Marker {
     /// Removes the marker of a claim's directory, so that no attempt uses the content of the
     /// directory any more. After a reboot, also removes the index, because files may have been lost.
     pub fn remove(dir: &Path) -> io::Result<()> {
-        if Marker::read(dir).is_none_or(|found| found.boot != boot_id()) {
+        if Marker::is_of_earlier_boot(dir) {
             // Most directories have no index yet.
             let _ = fs::remove_file(index(dir));
         }
+        // Only the marker of a home, which has two words, would be trusted after a reboot.
+        let is_copy = Marker::read(dir).is_some_and(|found| found.home.split(' ').count() != 2);
         let file = beside(dir, "home");
         if let Some(parent) = file.parent() {
             make_dir(parent, 0o700)?;
         }
         match fs::remove_file(&file) {
+            Ok(()) if is_copy => Ok(()),
             Ok(()) => sync_parent(&file),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             Err(error) => Err(error),
         }
     }
+}
+
+fn is_private(claim_use: &ClaimUse) -> bool {
+    claim_use.kind() == Kind::Copy && claim_use.save
 }
 
 /// Returns the path of the index of a workspace's last snapshot. The next snapshot uses it to skip
@@ -121,6 +144,11 @@ pub(super) fn write_durably(path: &Path, bytes: &[u8]) -> io::Result<()> {
     file.sync_all()?;
     fs::rename(&draft, path)?;
     sync_parent(path)
+}
+
+/// Syncs the file system that contains a directory.
+pub(super) fn sync_all(dir: &Path) -> io::Result<()> {
+    Ok(rustix::fs::syncfs(File::open(dir)?)?)
 }
 
 pub(super) fn sync_parent(path: &Path) -> io::Result<()> {

@@ -5,15 +5,18 @@
 //! version that the coordinator expects, the directory is used. Otherwise it is created again as
 //! soon as no attempt uses it any more. The [`notes`] allow a restarted agent to complete an
 //! interrupted save, and the [`writers`] identify half-written claims after a restore of the cluster.
-//! The coordinator decides whether a directory is the home of its claim, or only a copy.
+//! The coordinator decides whether a directory is the home of its claim, or only a copy. Most
+//! directories get their files from a pool of [`trees`], and idle homes are subject to [`eviction`].
 
 mod downloads;
+mod error;
 mod eviction;
 mod marker;
 mod notes;
 mod owners;
 mod removal;
 mod transfers;
+mod trees;
 mod unsaved;
 mod writers;
 
@@ -22,11 +25,11 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use tenon_blobs::{ChunkStore, Error, SnapshotId, is_unfinished};
+use tenon_blobs::{ChunkStore, SnapshotId, is_unfinished};
 use tenon_proto::agent::v1::claim_use::{From, Kind};
 use tenon_proto::agent::v1::ended::Outcome;
 use tenon_proto::agent::v1::{
-    AttemptId, ClaimUse, Infra, RunSpec, Stopped, TaskInvocation, Transfer, WorkspaceUse,
+    AttemptId, ClaimUse, RunSpec, TaskInvocation, Transfer, WorkspaceUse,
 };
 use tenon_task::access_grants;
 use tenon_task::backend::{Backend, Sink};
@@ -35,15 +38,18 @@ use tenon_task::directories::{make_dir, remove_tree_async, unique_number, user};
 use tenon_task::error::BackendError;
 use tenon_task::owner::{Owner, own_directory};
 use tenon_task::pod::claims;
+use tenon_task::views::Views;
 use tenon_tekton::pod::Pod;
 use tokio::sync::{OwnedMutexGuard, OwnedRwLockReadGuard, RwLock};
 
 use crate::attempt_sink::AttemptSink;
 use crate::cluster_files::ClusterStore;
-use crate::codes;
 use downloads::Downloads;
+use error::ClaimError;
 use marker::Marker;
 use notes::Notes;
+use transfers::Target;
+use trees::Demand;
 pub use writers::hand_over_runs;
 
 /// Saves and restores persistent workspaces (claims) on this agent, so that tasks on different
@@ -63,6 +69,7 @@ struct ClaimStore {
     locks: Mutex<HashMap<PathBuf, DirectoryLocks>>,
     /// Set by a restore that has found the disk full.
     lacks_space: Arc<AtomicBool>,
+    demand: Demand,
 }
 
 /// The locks that protect the directory of one persistent workspace.
@@ -84,6 +91,8 @@ struct DirectoryLocks {
 pub(crate) struct ClaimsInUse {
     claims: Vec<ClaimInUse>,
     saving: Vec<OwnedMutexGuard<()>>,
+    /// Makes later attempts wait until the copies have returned to the pool.
+    returning: Vec<OwnedRwLockReadGuard<()>>,
 }
 
 struct ClaimInUse {
@@ -142,8 +151,8 @@ impl Workspaces {
         downloads: Option<Arc<Downloads>>,
     ) -> Workspaces {
         let runs = data_dir.join("runs");
-        let (locks, lacks_space) = Default::default();
-        let store = ClaimStore { runs, notes, chunks, downloads, locks, lacks_space };
+        let (locks, lacks_space, demand) = Default::default();
+        let store = ClaimStore { runs, notes, chunks, downloads, locks, lacks_space, demand };
         Workspaces { store: Some(Arc::new(store)) }
     }
 
@@ -199,19 +208,32 @@ impl Workspaces {
                     && (claim.save || matches!(claim.from, Some(From::Snapshot(_))))
             };
             let unavailable = task.claim_uses.iter().find(needs_store);
-            return unavailable
-                .map_or(Ok(used), |claim| Err(ClaimError::NoStore.into_outcome(&claim.name)));
+            if let Some(claim) = unavailable {
+                return Err(ClaimError::NoStore.into_outcome(&claim.name));
+            }
+            for claim in task.claim_uses.iter().filter(|claim| claim.kind() != Kind::Copy) {
+                let reset = backend.reset_remote_home(claim).await;
+                reset.map_err(|error| ClaimError::Backend(error).into_outcome(&claim.name))?;
+            }
+            return Ok(used);
         };
+        // Without a valid Pod, all claims count as writable.
+        let pod = Pod::from_json(&task.pod_json).unwrap_or_default();
         for claim_use in &task.claim_uses {
-            let claim = store.make(backend, claim_use, sink, cancel).await;
-            used.claims.push(claim.map_err(|failure| failure.into_outcome(&claim_use.name))?);
+            match store.make(backend, (task, &pod), claim_use, sink, cancel).await {
+                Ok(claim) => used.claims.push(claim),
+                Err(failure) => {
+                    self.release(backend, &sink.attempt.run_id, used).await;
+                    return Err(failure.into_outcome(&claim_use.name));
+                }
+            }
         }
         for claim in used.claims.iter().filter(|claim| claim.is_lent()) {
             if let Err(error) = backend.lend(vec![claim.dir.clone()]).await {
                 sink.note(&format!("warning: steps may be unable to write: {error}")).await;
             }
         }
-        let noted = store.begin(&sink.attempt, task, &used);
+        let noted = store.begin(&sink.attempt, (task, &pod), &used);
         noted.map_err(|error| ClaimError::Files(error).into_outcome("the attempt"))?;
         Ok(used)
     }
@@ -230,7 +252,13 @@ impl Workspaces {
             locks.uses.fetch_add(1, Ordering::SeqCst);
             used.claims.push(ClaimInUse { claim_use, dir, restored: None, _use: lock });
         }
-        (used, outcome)
+        // Neither a restore nor the steps have synced the files.
+        let may_lack_files = used.claims.iter().any(|ClaimInUse { claim_use, dir, .. }| {
+            let has_other_source = !matches!(claim_use.from, Some(From::OnlyHere(_)));
+            claim_use.save && has_other_source && Marker::is_of_earlier_boot(dir)
+        });
+        let lost = || ClaimError::Rebooted.into_outcome("");
+        (used, outcome.map(|outcome| if may_lack_files { lost() } else { outcome }))
     }
 
     /// Saves the workspaces of a finished task attempt and returns one report per workspace.
@@ -239,6 +267,7 @@ impl Workspaces {
     /// then, no other agent can save these workspaces.
     pub async fn save(
         &self,
+        backend: &dyn Backend,
         used: &mut ClaimsInUse,
         outcome: &Outcome,
         sink: &AttemptSink,
@@ -273,14 +302,18 @@ impl Workspaces {
             if ran && claim.claim_use.save {
                 used.saving.push(store.uses_of(&claim.dir).saved.lock_owned().await);
                 sink.progress(&format!("saving workspace {}", it.claim), 0, 0);
-                match store.save(&claim.dir, &claim.claim_use, Some(sink), cancel).await {
+                let pool = backend.views().map(Views::pool);
+                match store.save(&claim.dir, &claim.claim_use, pool, Some(sink), cancel).await {
                     Ok((saved, omission)) => (it.saved, it.message) = (Some(saved), omission),
                     Err(error) => {
                         it.message = format!("{error} [{}]", error.code());
                         tracing::warn!(claim = %it.claim, %error, "cannot save a workspace");
                         let consequence = match claim.claim_use.kind() {
                             Kind::Copy => "later tasks cannot get its changes",
-                            Kind::Home | Kind::RepairedHome => "is only available on this agent",
+                            Kind::Home | Kind::RepairedHome => {
+                                transfers::sync(&claim.dir).await;
+                                "is only available on this agent"
+                            }
                         };
                         let note = format!(
                             "warning: workspace {} was not saved, and {consequence}: {error}",
@@ -293,6 +326,10 @@ impl Workspaces {
             if it.restored.is_some() || it.saved.is_some() || !it.message.is_empty() {
                 reports.push(it);
             }
+        }
+        for claim in used.claims.iter().filter(|claim| claim.claim_use.kind() == Kind::Copy) {
+            let Some(file) = store.family_file(&sink.attempt.run_id, &claim.dir) else { continue };
+            used.returning.push(store.uses_of(&file).used.read_owned().await);
         }
         reports
     }
@@ -319,7 +356,8 @@ impl Workspaces {
                     claims::place(&store.runs, &owner, name).map_err(|_| ClaimError::BadName)?;
                 let id: SnapshotId = snapshot.parse().map_err(|_| ClaimError::BadName)?;
                 Marker::remove(&dir)?;
-                store.restore(id, (&dir, Kind::Copy), sink, cancel).await
+                let target = Target { dir, kind: Kind::Copy, trees: None, syncs: false };
+                store.restore(id, target, sink, cancel).await
             };
             if let Err(Outcome::Infra(why)) = copied.await.map_err(|why| why.into_outcome(name)) {
                 sink.note(&why.message).await;
@@ -361,19 +399,19 @@ impl ClaimStore {
     fn begin(
         &self,
         attempt: &AttemptId,
-        task: &TaskInvocation,
+        (task, pod): (&TaskInvocation, &Pod),
         used: &ClaimsInUse,
     ) -> std::io::Result<()> {
         self.notes.begin(attempt, &task.claim_uses)?;
-        // Without a valid Pod, all claims count as writable.
-        let pod = Pod::from_json(&task.pod_json).unwrap_or_default();
         let accesses = pod.claims();
         for claim in &used.claims {
-            if accesses.get(claim.claim_use.name.as_str()).is_none_or(|access| access.writes) {
+            let ClaimUse { name, save, .. } = &claim.claim_use;
+            if claim.claim_use.kind() == Kind::Copy {
+                if *save {
+                    access_grants::begin(&claim.dir)?;
+                }
+            } else if accesses.get(name.as_str()).is_none_or(|access| access.writes) {
                 writers::begin(&claim.dir, attempt, &self.notes)?;
-            }
-            if claim.claim_use.kind() == Kind::Copy && claim.claim_use.save {
-                access_grants::begin(&claim.dir)?;
             }
         }
         Ok(())
@@ -391,10 +429,11 @@ impl ClaimStore {
             .map_err(|_| ClaimError::BadName)
     }
 
-    #[expect(clippy::disallowed_methods, reason = "a directory of the agent")]
+    /// Locks the directory of a claim for an attempt, and gives it the expected files.
     async fn make(
         &self,
         backend: &dyn Backend,
+        task: (&TaskInvocation, &Pod),
         claim_use: &ClaimUse,
         sink: &AttemptSink,
         cancel: &Cancel,
@@ -421,39 +460,61 @@ impl ClaimStore {
         if wanted.matches(&dir, claim_use) {
             return Ok(claim(None, lock.downgrade()));
         }
-        let run_dir = self.runs.join(&claim_use.owner);
-        if !run_dir.is_dir() {
+        let restored = self.fill(backend, task, (claim_use, &dir), sink, cancel).await?;
+        writers::clear(&dir)?;
+        wanted.write(&dir, claim_use)?;
+        Ok(claim(restored, lock.downgrade()))
+    }
+
+    /// Replaces the files of a directory by those with which a claim starts.
+    #[expect(clippy::disallowed_methods, reason = "a directory of the agent")]
+    async fn fill(
+        &self,
+        backend: &dyn Backend,
+        task: (&TaskInvocation, &Pod),
+        (claim_use, dir): (&ClaimUse, &Path),
+        sink: &AttemptSink,
+        cancel: &Cancel,
+    ) -> Result<Option<Transfer>, ClaimError> {
+        if !self.runs.join(&claim_use.owner).is_dir() {
             let run = RunSpec { run_id: claim_use.owner.clone(), ..RunSpec::default() };
             let prepared = backend.prepare(&run).await;
             prepared.map_err(|error| ClaimError::Files(std::io::Error::other(error.message)))?;
         }
-        let kind = claim_use.kind();
-        let restored = match &claim_use.from {
-            Some(From::Empty(_)) => {
-                Marker::remove(&dir)?;
-                self.replace_by_empty(&dir).await?;
-                None
-            }
-            Some(From::Snapshot(snapshot)) => {
-                let id: SnapshotId = snapshot.parse().map_err(|_| ClaimError::BadName)?;
-                sink.progress(&format!("restoring workspace {}", claim_use.name), 0, 0);
-                // After a reboot, a home is still the last copy if its snapshot is lost.
-                let (transfer, owners) = if kind != Kind::Copy && wanted.has_same_version(&dir) {
-                    self.restore_beside(id, &dir, sink, cancel).await?
-                } else {
-                    Marker::remove(&dir)?;
-                    self.restore(id, (&dir, kind), sink, cancel).await?
-                };
-                if let Err(why) = owners::restore(backend, &dir, owners).await {
-                    sink.note(&format!("warning: workspace {}: {why}", claim_use.name)).await;
-                }
-                Some(transfer)
-            }
+        let snapshot = match &claim_use.from {
+            Some(From::Empty(_)) => None,
+            Some(From::Snapshot(id)) => Some(id.parse().map_err(|_| ClaimError::BadName)?),
             Some(From::OnlyHere(_)) | None => return Err(ClaimError::Lost),
         };
-        writers::clear(&dir)?;
-        wanted.write(&dir)?;
-        Ok(claim(restored, lock.downgrade()))
+        let kind = claim_use.kind();
+        // After a reboot, a home is still the last copy if its snapshot is lost.
+        let may_be_last_copy = kind != Kind::Copy && Marker::of(claim_use).has_same_version(dir);
+        // Only root can reset the files of all users.
+        let is_reset = kind != Kind::Copy && user() == 0 && dir.exists();
+        let trees = self.choose_trees(backend, task, claim_use, dir).await?;
+        let trees = trees.filter(|_| !may_be_last_copy && !is_reset);
+        if let Some(trees) = &trees {
+            self.vacate(backend, dir, trees).await?;
+        }
+        let Some(id) = snapshot else {
+            Marker::discard(dir)?;
+            self.replace_by_empty(dir).await?;
+            return Ok(None);
+        };
+        sink.progress(&format!("restoring workspace {}", claim_use.name), 0, 0);
+        let (transfer, owners) = if may_be_last_copy {
+            self.restore_beside(id, dir, sink, cancel).await?
+        } else {
+            Marker::remove(dir)?;
+            // Until a task ends without a snapshot, the files of a run are only a cache.
+            let is_cache = kind == Kind::Copy || claim_use.save && trees.is_some();
+            let target = Target { dir: dir.to_owned(), kind, trees, syncs: !is_cache };
+            self.restore(id, target, sink, cancel).await?
+        };
+        if let Err(why) = owners::restore(backend, dir, owners).await {
+            sink.note(&format!("warning: workspace {}: {why}", claim_use.name)).await;
+        }
+        Ok(Some(transfer))
     }
 
     /// Replaces the directory of a claim by an empty one.
@@ -475,68 +536,6 @@ impl ClaimStore {
             make_dir(parent, 0o700)?;
         }
         std::fs::rename(dir, aside)
-    }
-}
-
-/// The reason why an attempt cannot use its claims.
-#[derive(Debug)]
-enum ClaimError {
-    Stopped,
-    BadName,
-    Lost,
-    NoStore,
-    Files(std::io::Error),
-    Restore(Error),
-}
-
-impl std::convert::From<std::io::Error> for ClaimError {
-    fn from(error: std::io::Error) -> ClaimError {
-        ClaimError::Files(error)
-    }
-}
-
-impl ClaimError {
-    fn into_outcome(self, claim: &str) -> Outcome {
-        let infra = |reason: &str, message: String| {
-            Outcome::Infra(Infra { reason: reason.to_owned(), message })
-        };
-        match self {
-            ClaimError::Stopped => Outcome::Stopped(Stopped {}),
-            ClaimError::BadName => infra(
-                codes::INFRA_WORKSPACE_RESTORE,
-                format!("{claim} is not a valid name of a claim"),
-            ),
-            ClaimError::Lost => infra(
-                codes::INFRA_WORKSPACE_LOST,
-                format!(
-                    "the files of workspace {claim} are lost, because only this agent had a copy: \
-                     repeat the tasks that created them; if it is in `tenon claims list`, remove \
-                     the claim and create it again"
-                ),
-            ),
-            ClaimError::NoStore => infra(
-                codes::INFRA_WORKSPACE_RESTORE,
-                format!(
-                    "cannot copy workspace {claim}, because the Docker daemon is on another machine: \
-                     use a local daemon, or set tenon.dev/separate-workspaces to \"false\""
-                ),
-            ),
-            ClaimError::Files(error) => {
-                infra(codes::INFRA_AGENT_FILES, format!("cannot create workspace {claim}: {error}"))
-            }
-            ClaimError::Restore(error @ (Error::Missing { .. } | Error::Damaged { .. })) => infra(
-                codes::INFRA_WORKSPACE_RESTORE,
-                format!(
-                    "the cluster has lost files of workspace {claim}: start a new run, or repeat all \
-                     tasks with `tenon runs rerun` without --from-failed [{}]",
-                    error.code()
-                ),
-            ),
-            ClaimError::Restore(error) => infra(
-                codes::INFRA_WORKSPACE_RESTORE,
-                format!("cannot restore workspace {claim}: {error} [{}]", error.code()),
-            ),
-        }
     }
 }
 

@@ -4,6 +4,7 @@ use std::fs;
 
 use futures_util::FutureExt as _;
 use tempfile::TempDir;
+use tenon_proto::agent::v1::Stopped;
 
 use super::*;
 
@@ -33,7 +34,7 @@ fn only_the_expected_version_of_a_claim_is_reused() {
     let first = told(1, From::Empty(true));
     assert!(!Marker::of(&first).matches(&dir, &first), "nobody has said what it is");
     Marker::remove(&dir).unwrap();
-    Marker::of(&first).write(&dir).unwrap();
+    Marker::of(&first).write(&dir, &first).unwrap();
     let saved = told(1, From::Snapshot("s".to_owned()));
     assert!(Marker::of(&first).matches(&dir, &first) && Marker::of(&saved).matches(&dir, &saved));
     let moved = told(3, From::Snapshot("s".to_owned()));
@@ -136,4 +137,57 @@ async fn a_home_is_only_evicted_if_no_attempt_has_used_it_since_the_request() {
     drop(used);
     assert!(earlier.lock_if_still_unused().is_none(), "the attempt may have changed {dir:?}");
     assert!(workspaces.idle_homes()[0].lock_if_still_unused().is_some());
+}
+
+#[test]
+fn only_readers_of_the_same_snapshot_share_a_copy() {
+    let root = TempDir::new().unwrap();
+    let dir = directory(&root);
+    let copy = |snapshot: &str, save| ClaimUse {
+        kind: Kind::Copy.into(),
+        save,
+        ..told(1, From::Snapshot(snapshot.to_owned()))
+    };
+    let is_reused = |first: ClaimUse, next: ClaimUse| {
+        Marker::remove(&dir).unwrap();
+        Marker::of(&first).write(&dir, &first).unwrap();
+        Marker::of(&next).matches(&dir, &next)
+    };
+    assert!(is_reused(copy("s", false), copy("s", false)));
+    assert!(!is_reused(copy("s", false), copy("t", false)));
+    assert!(!is_reused(copy("s", false), copy("s", true)));
+    assert!(!is_reused(copy("s", true), copy("s", false)));
+    assert!(!is_reused(copy("s", true), copy("s", true)));
+}
+
+#[test]
+fn a_writer_only_shares_a_tree_with_another_writer_of_the_same_snapshot() {
+    let copy = |snapshot: &str, save| ClaimUse {
+        kind: Kind::Copy.into(),
+        save,
+        ..told(1, From::Snapshot(snapshot.to_owned()))
+    };
+    let (demand, writer) = (Demand::default(), copy("s", true));
+    let _others = [&writer, &copy("s", false), &copy("t", true)].map(|claim| demand.add(claim));
+    assert!(!demand.is_shared(&writer));
+    let second = demand.add(&writer);
+    assert!(demand.is_shared(&writer) && !demand.is_shared(&copy("s", false)));
+    drop(second);
+    assert!(!demand.is_shared(&writer));
+}
+
+#[test]
+fn an_attempt_whose_save_a_reboot_has_interrupted_starts_again() {
+    let root = TempDir::new().unwrap();
+    let dir = directory(&root);
+    let workspaces = Workspaces::new(root.path(), Arc::new(|_| Arc::new(EmptyChunkStore)), 0);
+    let (attempt, claim) = (AttemptId::default(), told(1, From::Snapshot("s".to_owned())));
+    let notes = &workspaces.store.as_ref().unwrap().notes;
+    notes.begin(&attempt, std::slice::from_ref(&claim)).unwrap();
+    notes.end(&attempt, &Outcome::Stopped(Stopped {})).unwrap();
+    Marker::remove(&dir).unwrap();
+    Marker::of(&claim).write(&dir, &claim).unwrap();
+    assert!(matches!(workspaces.recall(&attempt).1, Some(Outcome::Stopped(_))));
+    fs::write(marker::beside(&dir, "home"), "RUN 1 another-boot\n").unwrap();
+    assert!(matches!(workspaces.recall(&attempt).1, Some(Outcome::Infra(_))));
 }

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
-use tenon_blobs::{Error, Ignore, MetaEditor, Options, SnapshotId, SnapshotIndex};
+use tenon_blobs::{
+    ChunkStore, Error, Filter, Ignore, MetaEditor, Options, SaveResult, SnapshotId, SnapshotIndex,
+};
 use tenon_proto::agent::v1::claim_use::{From, Kind};
 use tenon_proto::agent::v1::{ClaimUse, Transfer};
 use tenon_task::access_grants;
@@ -14,50 +16,81 @@ use tenon_task::cancel::Cancel;
 use tenon_task::directories::{make_dir, remove_tree_async, user};
 use tenon_task::private_files::restore_attributes;
 use tenon_task::transfers::{Patience, Purpose, millis};
+use tenon_views::{Access, Pool, Request, Source, View};
 
 use super::downloads::CachedSource;
 use super::owners::{MAX_PORTABLE_ID, Owners};
+use super::trees::Trees;
 use super::{ClaimError, ClaimStore, marker};
 
 const OWNERS_NEEDED: &str = "some files are private to a user whose ID only exists on this agent";
+
+/// The directory that a restore fills.
+pub(super) struct Target {
+    pub dir: PathBuf,
+    pub kind: Kind,
+    /// `None` if the directory is updated in place.
+    pub trees: Option<Trees>,
+    pub syncs: bool,
+}
+
+impl Target {
+    /// Returns the total size of the files.
+    fn write(
+        &self,
+        id: SnapshotId,
+        store: &dyn ChunkStore,
+        options: &Options,
+    ) -> Result<u64, Error> {
+        let (dir, file) = (&self.dir, marker::index(&self.dir));
+        let Some(Trees { pool, family, allows_overlay }) = &self.trees else {
+            let index = SnapshotIndex::load(&file);
+            let restored = tenon_blobs::restore(id, dir, store, index.as_ref(), options)?;
+            return restored.index.store(&file).map(|()| restored.bytes);
+        };
+        let (source, access) = (Source::Snapshot { id, store }, Access::default());
+        let request = Request { family, source, access, allows_overlay: *allows_overlay, options };
+        let view = pool.provide(&request, dir)?;
+        if self.kind != Kind::Copy {
+            view.index().map_or(Ok(()), |index| index.store(&file))?;
+            pool.detach(dir)?;
+        }
+        Ok(view.bytes())
+    }
+}
 
 impl ClaimStore {
     fn open_transfer(&self, patience: &Patience) -> Arc<CachedSource> {
         Arc::new(CachedSource::new(self.downloads.clone(), (self.chunks)(patience)))
     }
 
-    /// Makes a directory equal to a snapshot. A copy is not synced, because no task uses it after a
-    /// reboot. Also returns the owners in a home that the agent has not been allowed to set.
+    /// Makes a directory equal to a snapshot. Also returns the owners in a home that the agent has not
+    /// been allowed to set.
     pub(super) async fn restore(
         &self,
         id: SnapshotId,
-        (dir, kind): (&Path, Kind),
+        target: Target,
         sink: &dyn Sink,
         cancel: &Cancel,
     ) -> Result<(Transfer, Owners), ClaimError> {
         let began = Instant::now();
         // The agent cannot change files of other users, so the directory is created again.
         if user() != 0 {
-            self.remove_or_move(dir).await?;
+            self.remove_or_move(&target.dir).await?;
         }
-        make_dir(dir, 0o777)?;
+        make_dir(&target.dir, 0o777)?;
         let patience = Patience::new(Purpose::Restore, cancel);
-        let (source, to) = (self.open_transfer(&patience), dir.to_owned());
+        let source = self.open_transfer(&patience);
         let (chunks, lacks_space) = (source.clone(), self.lacks_space.clone());
         let restored = patience.retry(Some(sink), move |options| {
-            let (file, options) =
-                (marker::index(&to), Options { sync: kind != Kind::Copy, ..options.clone() });
-            let index = SnapshotIndex::load(&file);
-            let restored = tenon_blobs::restore(id, &to, &*chunks, index.as_ref(), &options);
-            if matches!(restored, Err(Error::NoSpace { .. })) {
-                lacks_space.store(true, Ordering::Relaxed);
+            let options = Options { sync: target.syncs, ..options.clone() };
+            let bytes = target.write(id, &*chunks, &options).inspect_err(|error| {
+                lacks_space.fetch_or(matches!(error, Error::NoSpace { .. }), Ordering::Relaxed);
+            })?;
+            if user() == 0 || target.kind == Kind::Copy {
+                return Ok((bytes, Vec::new()));
             }
-            let restored = restored?;
-            restored.index.store(&file)?;
-            if user() == 0 || kind == Kind::Copy {
-                return Ok((restored.bytes, Vec::new()));
-            }
-            Ok((restored.bytes, tenon_blobs::list_other_owners(id, &*chunks, &options)?))
+            Ok((bytes, tenon_blobs::list_other_owners(id, &*chunks, &options)?))
         });
         let (bytes, owners) = restored.await.map_err(|error| match error {
             Error::Cancelled => ClaimError::Stopped,
@@ -77,7 +110,8 @@ impl ClaimStore {
         cancel: &Cancel,
     ) -> Result<(Transfer, Owners), ClaimError> {
         let new = marker::beside(dir, "new");
-        let restored = self.restore(id, (&new, Kind::Home), sink, cancel).await;
+        let target = Target { dir: new.clone(), kind: Kind::Home, trees: None, syncs: true };
+        let restored = self.restore(id, target, sink, cancel).await;
         if restored.is_err() {
             remove_tree_async(&new).await?;
             return restored;
@@ -95,6 +129,7 @@ impl ClaimStore {
         &self,
         dir: &Path,
         claim: &ClaimUse,
+        pool: Option<Pool>,
         sink: Option<&dyn Sink>,
         cancel: &Cancel,
     ) -> Result<(Transfer, String), Error> {
@@ -106,23 +141,21 @@ impl ClaimStore {
         let saved = patience.retry(sink, move |options| {
             let options = &Options { meta_editor: meta_editor.clone(), ..options.clone() };
             let file = marker::index(&from);
-            let index = SnapshotIndex::load(&file).filter(|_| claim.kind() != Kind::RepairedHome);
             let saved = match claim.kind() {
                 Kind::Home | Kind::RepairedHome => {
+                    let index = SnapshotIndex::load(&file).filter(|_| claim.kind() == Kind::Home);
                     let saved = tenon_blobs::save(&from, &*chunks, index.as_ref(), options)?;
                     check_complete(&saved.unreadable)?;
                     saved
                 }
                 Kind::Copy => {
-                    let (ignore, grants) = (private_paths(&claim)?, access_grants::load(&from));
-                    let options = Options { ignore, grants, ..options.clone() };
-                    tenon_blobs::save_layer(
-                        &from,
-                        start_of(&claim),
-                        &*chunks,
-                        index.as_ref(),
-                        &options,
-                    )?
+                    let view = pool.as_ref().map(|pool| pool.open(&from)).transpose()?.flatten();
+                    let saved = save_copy(&from, &claim, view.as_ref(), &*chunks, options)?;
+                    // The files of an overlay do not outlive it.
+                    if view.is_some_and(|view| view.is_overlay()) {
+                        return Ok(saved);
+                    }
+                    saved
                 }
             };
             // The index only speeds up the next save, and the task may have filled the disk.
@@ -139,6 +172,35 @@ impl ClaimStore {
             Transfer { snapshot, bytes: saved.bytes, new_bytes: saved.new_bytes, duration_ms },
             omission.to_owned(),
         ))
+    }
+}
+
+/// Saves the changes of a copy as a layer. An overlay names them, so that no other file is examined.
+fn save_copy(
+    dir: &Path,
+    claim: &ClaimUse,
+    view: Option<&View>,
+    store: &dyn ChunkStore,
+    options: &Options,
+) -> Result<SaveResult, Error> {
+    if marker::Marker::is_of_earlier_boot(dir) {
+        let source = std::io::Error::other("the machine has restarted, and may have lost files");
+        return Err(Error::Io { action: "save", path: dir.to_owned(), source });
+    }
+    let index = view.map_or_else(|| SnapshotIndex::load(&marker::index(dir)), View::index);
+    let filter = view.and_then(View::touched_paths).map_or_else(Filter::default, |touched| {
+        Filter::new(move |found| touched.may_differ(found.path))
+    });
+    let (ignore, grants) = (private_paths(claim)?, access_grants::load(dir));
+    let options = Options { ignore, grants, filter, ..options.clone() };
+    tenon_blobs::save_layer(dir, start_of(claim), store, index.as_ref(), &options)
+}
+
+/// Writes a home to the disk, because it has become the only copy of its files.
+pub(super) async fn sync(dir: &Path) {
+    let dir = dir.to_owned();
+    if let Ok(Err(error)) = tokio::task::spawn_blocking(move || marker::sync_all(&dir)).await {
+        tracing::warn!(%error, "cannot write a workspace to the disk");
     }
 }
 

@@ -23,6 +23,6 @@ impl Workspaces {
             return Ok(None);
         }
         let cancel = Cancel { unwanted: stop.clone(), ..Cancel::default() };
-        Ok(Some(store.save(&dir, claim, None, &cancel).await?.0.snapshot))
+        Ok(Some(store.save(&dir, claim, None, None, &cancel).await?.0.snapshot))
     }
 }
