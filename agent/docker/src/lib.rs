@@ -57,7 +57,7 @@ use bollard::Docker;
 use bollard::models::{SystemInfo, SystemInfoCgroupVersionEnum};
 use bollard::query_parameters::ListContainersOptionsBuilder;
 use futures_util::future::{BoxFuture, join_all};
-use tenon_proto::agent::v1::{AttemptId, RunSpec, TaskInvocation, ended};
+use tenon_proto::agent::v1::{AttemptId, ClaimUse, RunSpec, TaskInvocation, ended};
 use tenon_task::backend::{Backend, BackendOptions, Sink};
 use tenon_task::cache_support::CacheSupport;
 use tenon_task::cancel::Cancel;
@@ -363,6 +363,16 @@ impl Backend for DockerBackend {
         Box::pin(async move {
             self.tree_remover.prepare().await;
             own_directory(&self.run_dir(&run.run_id), &self.options.owner)
+        })
+    }
+
+    fn reset_remote_home<'a>(
+        &'a self,
+        claim: &'a ClaimUse,
+    ) -> BoxFuture<'a, Result<(), BackendError>> {
+        Box::pin(async move {
+            let Some(remote_files) = &self.remote_files else { return Ok(()) };
+            remote_files.reset_home(claim, &self.options.owner).await
         })
     }
 

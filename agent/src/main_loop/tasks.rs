@@ -163,6 +163,9 @@ impl MainLoop {
             let (backend, workspaces) = (self.backend.clone(), self.workspaces.clone());
             self.tasks.spawn(async move {
                 let _lock = workspaces.lock_for_removal(&run).await;
+                if !keep_claims {
+                    workspaces.recycle(&*backend, &run).await;
+                }
                 if let Err(error) = backend.cleanup(&run, keep_claims).await {
                     tracing::warn!(%run, %error, "cannot clean up after a run");
                 }
