@@ -34,7 +34,7 @@ fn a_run_that_prints_too_much_goes_on_and_its_log_says_what_is_missing() {
     let events = fleet.run(TALKATIVE, &["-o", "json"]).expect(0).events();
     let (stored, dropped) = lines_of(&events, "much");
     assert_eq!(stored + dropped, 80_000);
-    assert!((10_000..30_000).contains(&stored), "{stored} lines are stored");
+    assert!((2_600..3_600).contains(&stored), "{stored} lines are stored");
     assert_eq!(lines_of(&events, "little"), (0, 1));
     let sizes = events.iter().filter_map(|event| event["dropped"]["bytes"].as_u64());
     assert!(sizes.sum::<u64>() > 3_000_000);

@@ -278,6 +278,11 @@ fn decompress(
     decompressor.decompress(packed, raw_length)
 }
 
+/// Returns the approximate size of a chunk's text in bytes, without decompressing it.
+pub fn text_size(chunk: &[u8]) -> u64 {
+    chunk.first_chunk::<4>().map_or(0, |length| u32::from_le_bytes(*length).into())
+}
+
 /// Decompresses a chunk and checks all of its content, so that reading its lines cannot fail.
 pub fn unpack(bytes: &[u8]) -> Result<Chunk, OutputError> {
     let Some((raw_length, packed)) = bytes.split_first_chunk::<4>() else {

@@ -185,12 +185,13 @@ pub struct CoordinatorArgs {
     #[arg(long, value_name = "DURATION", value_parser = crate::age::parse_age, help_heading = STORAGE)]
     pub keep_runs_for: Option<i64>,
 
-    /// Maximum size of the stored output of each run, after compression, e.g. 500MB, or none for no
-    /// limit; further output is dropped
+    /// Maximum size of the output of each run, e.g. 500MB, or none for no limit; further output is
+    /// dropped
     ///
-    /// A note in the log of the run says how much is missing. Use the same value for all
+    /// Output counts as in the event stream: before compression, and with 300 bytes added for each
+    /// line. A note in the log of the run says how much is missing. Use the same value for all
     /// coordinators, because that of the leader counts.
-    #[arg(long, default_value = "1GB", value_name = "SIZE", value_parser = parse_limit,
+    #[arg(long, default_value = "10GB", value_name = "SIZE", value_parser = parse_limit,
           help_heading = STORAGE)]
     pub output_limit: Size,
 

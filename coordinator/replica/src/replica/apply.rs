@@ -10,6 +10,7 @@ use tenon_engine::{Claim, Event, Kind, Report, RunId, RunOutcome};
 use tenon_journal::bugs;
 use tenon_tekton::Object;
 
+use super::OutputSize;
 use super::children::Children;
 use super::command::{ApplyContext, Command};
 use super::index::MAX_GAP_RECORDS;
@@ -253,8 +254,12 @@ impl Replica {
                 let record = recent.record_mut();
                 record.summary.observe(&event);
                 record.last_seq = last_seq(&event);
-                record.bytes +=
-                    event.output.as_ref().map_or(bytes, |output| event_bytes(output.chunk.len()));
+                let size = match &event.output {
+                    Some(output) => OutputSize::from_chunk(output.lines, &output.chunk),
+                    None => OutputSize { stored: bytes, streamed: 0 },
+                };
+                record.bytes += size.stored;
+                record.output_bytes = record.output_bytes.saturating_add(size.streamed);
                 recent.ranges.push(at);
                 if event.output.is_none() {
                     self.names.add_shortened(&recent.record, &event);
@@ -342,13 +347,6 @@ fn log_cluster_event(event: &Event) {
         }
         _ => {}
     }
-}
-
-/// Returns the approximate size in bytes that an event with step output has in the event log.
-/// `chunk` is the size of the output.
-pub(crate) fn event_bytes(chunk: usize) -> u64 {
-    const HEADER: u64 = 400;
-    HEADER + chunk as u64
 }
 
 /// Returns the sequence number (`seq`) of the last line in an event.

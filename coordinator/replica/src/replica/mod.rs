@@ -28,6 +28,7 @@ mod names;
 #[cfg(test)]
 mod object_tests;
 mod objects;
+mod output_size;
 mod overlay;
 mod pending;
 mod persist;
@@ -62,7 +63,6 @@ use tenon_store::Store;
 use tenon_tekton::Object;
 
 pub use agents::{AgentRecord, Drain, Offer, not_ready_because};
-pub(crate) use apply::event_bytes;
 pub use changes::{ChangedSubject, Changes};
 pub use children::{Child, Children};
 pub use command::{AgentChange, ClaimChange};
@@ -70,6 +70,7 @@ pub use index::RunIndex;
 pub use meta::{ClusterId, Configuration, Member, Meta, RemovedRun};
 pub use names::RunNames;
 pub use objects::{ObjectKey, ObjectRecord, Objects, StoredObject, seal_content};
+pub(crate) use output_size::OutputSize;
 pub use persist_point::PersistPoint;
 pub use record::{KeyRecord, RunRecord};
 pub use reply::Reply;
@@ -305,10 +306,11 @@ impl Replica {
         &mut self.recorder
     }
 
-    /// Returns the size of a run's events and output in bytes, or `None` if the run is not active.
-    pub fn history_bytes(&self, run: RunId) -> Option<u64> {
+    /// Returns the size of a run's output, or `None` if the run is not active.
+    pub(crate) fn output_size(&self, run: RunId) -> Option<OutputSize> {
         let recent = self.index.recent();
-        recent.get(&run).filter(|recent| !recent.over).map(|recent| recent.record.bytes)
+        let record = &recent.get(&run).filter(|recent| !recent.over)?.record;
+        Some(OutputSize { stored: record.bytes, streamed: record.output_bytes })
     }
 
     /// Returns the number of runs that were removed from the history since this process started.

@@ -77,6 +77,10 @@ pub struct RunRecord {
     /// from early releases.
     #[serde(default)]
     pub bytes: u64,
+    /// The approximate size in bytes of the run's output in the event stream. It omits the output
+    /// that a release before generation 18 has stored, and only the leader's decisions depend on it.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub output_bytes: u64,
     /// The sequence number (`seq`) of the run's last event.
     #[serde(default)]
     pub last_seq: u64,

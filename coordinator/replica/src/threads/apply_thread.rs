@@ -263,7 +263,7 @@ impl ApplyThread {
     /// message of an agent can contain output, so the result is only valid for one message.
     fn has_disk_room(&self) -> bool {
         let replica = self.coordinator.replica();
-        let output = || self.output.bytes_under_way(|run| replica.history_bytes(run));
+        let output = || self.output.bytes_under_way(|run| replica.output_size(run));
         self.links.standing.storage.has_room_for(output)
     }
 

@@ -1,5 +1,5 @@
 //! Drops step output that must not be stored, because a run has reached its output limit or the
-//! cluster has little disk space.
+//! cluster has little disk space. The limit counts the JSON events that consumers must read.
 //!
 //! The leader replaces such output with a note with the number of dropped lines. This happens
 //! before the output is added to the log, so that all coordinators store the same, regardless of
@@ -18,7 +18,7 @@ use tenon_proto::executor::v1 as executor;
 use super::status::CoordinatorStatus;
 use crate::coordinator::Coordinator;
 use crate::duties::SessionId;
-use crate::replica::event_bytes;
+use crate::replica::OutputSize;
 
 /// The message shown to users when step output is dropped because the disks are nearly full.
 const DISKS_FULL_REASON: &str = "the disks of the coordinators are nearly full";
@@ -27,9 +27,8 @@ const DISKS_FULL_REASON: &str = "the disks of the coordinators are nearly full";
 /// it.
 #[derive(Default)]
 pub(super) struct OutputFilter {
-    /// The size of each run's events and output in bytes, including accepted output that is not
-    /// applied yet.
-    accepted: HashMap<RunId, u64>,
+    /// The size of each run's output, including accepted output that is not applied yet.
+    accepted: HashMap<RunId, OutputSize>,
     /// For each agent session, the runs whose output the agent was told to drop. An empty run ID
     /// means all runs. Agents that do not support dropping output have no entry.
     ordered: HashMap<SessionId, HashSet<String>>,
@@ -74,9 +73,9 @@ impl OutputFilter {
         let called = self.calls.remove(&(session, answer.call));
         let told = || answer.attempt.as_ref()?.run_id.parse().ok();
         let Some(run) = called.or_else(told) else { return };
-        let Some(stored) = coordinator.replica().history_bytes(run) else { return };
+        let Some(stored) = coordinator.replica().output_size(run) else { return };
         let Some(output) = &mut answer.output else { return };
-        let Err(reason) = self.count_output(run, stored, 0, standing) else { return };
+        let Err(reason) = self.count_output(run, stored, None, standing) else { return };
         let bytes = output.lines.iter().map(String::len).sum::<usize>() as u64;
         output.lines.iter_mut().for_each(String::clear);
         if let Some(first) = output.lines.first_mut().filter(|_| bytes > 0) {
@@ -86,26 +85,29 @@ impl OutputFilter {
 
     /// Accepts and counts a chunk of step output, or returns the reason for dropping it.
     ///
-    /// `stored` is the size of the run's stored events and output, and `chunk` is the size of the
-    /// new output, both in bytes.
+    /// `stored` is the size of the run's stored output. An executor's lines are only counted there.
     fn count_output(
         &mut self,
         run: RunId,
-        stored: u64,
-        chunk: usize,
+        stored: OutputSize,
+        output: Option<&Output>,
         standing: &CoordinatorStatus,
     ) -> Result<(), String> {
         if standing.storage.is_short_of_disk() {
             return Err(DISKS_FULL_REASON.to_owned());
         }
         let accepted = self.accepted.entry(run).or_default();
-        *accepted = stored.max(*accepted);
+        accepted.stored = accepted.stored.max(stored.stored);
+        accepted.streamed = accepted.streamed.max(stored.streamed);
         match standing.storage.output_limit() {
-            Some(limit) if *accepted >= limit => {
+            Some(limit) if accepted.streamed >= limit => {
                 Err(format!("the run has reached its output limit of {}", format_size(limit)))
             }
             _ => {
-                *accepted += event_bytes(chunk);
+                let size = output.map(|output| OutputSize::from_chunk(output.lines, &output.chunk));
+                let size = size.unwrap_or_default();
+                accepted.stored += size.stored;
+                accepted.streamed = accepted.streamed.saturating_add(size.streamed);
                 Ok(())
             }
         }
@@ -118,8 +120,10 @@ impl OutputFilter {
 
     /// Returns the number of output bytes that were accepted but not yet stored. `stored` looks up
     /// the stored size of a run.
-    pub fn bytes_under_way(&self, stored: impl Fn(RunId) -> Option<u64>) -> u64 {
-        let of_run = |(run, accepted): (&RunId, &u64)| Some(accepted.saturating_sub(stored(*run)?));
+    pub fn bytes_under_way(&self, stored: impl Fn(RunId) -> Option<OutputSize>) -> u64 {
+        let of_run = |(run, accepted): (&RunId, &OutputSize)| {
+            Some(accepted.stored.saturating_sub(stored(*run)?.stored))
+        };
         self.accepted.iter().filter_map(of_run).sum()
     }
 
@@ -140,7 +144,7 @@ impl OutputFilter {
             self.accepted.clear();
             return Vec::new();
         }
-        let stored = |run: RunId| coordinator.replica().history_bytes(run);
+        let stored = |run: RunId| coordinator.replica().output_size(run);
         let previous = previous.and_then(|previous| reports_of(previous).last_mut());
         let refused = self.replace_output(previous, reports_of(message), standing, stored);
         self.take_new_orders(session, refused, standing.storage.is_short_of_disk())
@@ -153,7 +157,7 @@ impl OutputFilter {
         mut previous: Option<&'a mut Report>,
         reports: &'a mut [Report],
         standing: &CoordinatorStatus,
-        stored: impl Fn(RunId) -> Option<u64>,
+        stored: impl Fn(RunId) -> Option<OutputSize>,
     ) -> HashMap<String, String> {
         let is_short = standing.storage.is_short_of_disk();
         let mut refused = HashMap::new();
@@ -162,7 +166,7 @@ impl OutputFilter {
                 && let Some(attempt) = &report.attempt
                 && let Ok(run) = attempt.run_id.parse::<RunId>()
                 && let Some(stored) = stored(run)
-                && let Err(reason) = self.count_output(run, stored, output.chunk.len(), standing)
+                && let Err(reason) = self.count_output(run, stored, Some(output), standing)
             {
                 let mut dropped = Dropped::from_chunk(output.lines, &output.chunk);
                 if let Some(earlier) = previous.and_then(|it| take_note(it, attempt, output)) {
@@ -237,6 +241,10 @@ mod tests {
         standing
     }
 
+    fn streamed(bytes: u64) -> Option<OutputSize> {
+        Some(OutputSize { stored: 0, streamed: bytes })
+    }
+
     fn output(run: RunId, container: &str) -> Report {
         let mut chunk = ChunkBuilder::new();
         chunk.push(1, Stream::Stdout, false, "a line").unwrap();
@@ -273,7 +281,7 @@ mod tests {
         reports.push(ended);
         let refused =
             filter.replace_output(None, &mut reports, &standing_with(Some(1000), false), |_| {
-                Some(500)
+                streamed(500)
             });
         assert_eq!(
             remaining_texts(&reports),
@@ -296,8 +304,8 @@ mod tests {
         let status = standing_with(Some(1000), false);
         let mut first = [output(run, "a"), output(run, "a")];
         let mut second = [output(run, "a")];
-        filter.replace_output(None, &mut first, &status, |_| Some(1000));
-        filter.replace_output(first.last_mut(), &mut second, &status, |_| Some(1000));
+        filter.replace_output(None, &mut first, &status, |_| streamed(1000));
+        filter.replace_output(first.last_mut(), &mut second, &status, |_| streamed(1000));
         assert_eq!(remaining_texts(&first), ["", ""]);
         assert_eq!(remaining_texts(&second), ["3 dropped"]);
     }
@@ -308,13 +316,13 @@ mod tests {
         filter.attach(1, &Hello { knows_output_orders: true, ..Hello::default() });
         let mut reports = [output(run, "a")];
         let refused =
-            filter.replace_output(None, &mut reports, &standing_with(None, true), |_| Some(0));
+            filter.replace_output(None, &mut reports, &standing_with(None, true), |_| streamed(0));
         assert_eq!(remaining_texts(&reports), ["1 dropped"]);
         assert_eq!(filter.take_new_orders(1, refused, true)[0].run_id, "");
         let mut reports = [output(run, "a")];
         let refused =
             filter.replace_output(None, &mut reports, &standing_with(None, false), |_| {
-                Some(u64::MAX / 2)
+                streamed(u64::MAX / 2)
             });
         assert_eq!(remaining_texts(&reports), ["a line"]);
         let orders = filter.take_new_orders(1, refused, false);

@@ -4,8 +4,8 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-/// Default limit in bytes for the output that is stored for each run.
-pub const DEFAULT_OUTPUT_LIMIT: u64 = 1_000_000_000;
+/// Default limit in bytes for the output of each run, as JSON events.
+pub const DEFAULT_OUTPUT_LIMIT: u64 = 10_000_000_000;
 
 /// The amount of free disk space, in bytes, above which step output is never throttled.
 const PLENTIFUL_BYTES: u64 = 1_000_000_000;

@@ -6,7 +6,7 @@
 use std::cell::RefCell;
 use std::ops::AddAssign;
 
-use super::{ChunkBuilder, Stream};
+use super::{ChunkBuilder, Stream, text_size};
 
 /// The header of a skippable zstd frame that marks a chunk as a placeholder for dropped output. The
 /// frame holds the number of dropped lines and bytes.
@@ -36,9 +36,7 @@ impl Dropped {
     /// Measures the output that would be lost by dropping `chunk`, which has `lines` lines. If the
     /// chunk is already a placeholder for dropped output, returns the amount it stands for.
     pub fn from_chunk(lines: u32, chunk: &[u8]) -> Dropped {
-        // The first field of a chunk is its uncompressed length.
-        let length = chunk.first_chunk::<4>().map_or(0, |length| u32::from_le_bytes(*length));
-        let output = Dropped { lines: lines.into(), bytes: length.into() };
+        let output = Dropped { lines: lines.into(), bytes: text_size(chunk) };
         Dropped::from_note(chunk).unwrap_or(output)
     }
 

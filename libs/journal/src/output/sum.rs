@@ -2,6 +2,8 @@
 //!
 //! The summary is a frame that zstd skips. Releases that do not know it ignore it.
 
+use super::{OutputError, unpack};
+
 /// The header of the zstd frame with the summary of a chunk. Decompressors skip this frame.
 const FRAME_HEADER: [u8; 8] = [0x5E, 0x2A, 0x4D, 0x18, CONTENT_SIZE as u8, 0, 0, 0];
 const CONTENT_SIZE: usize = 12;
@@ -40,6 +42,11 @@ impl ChunkSummary {
         is_one.then_some(sum)
     }
 
+    /// Returns the summary of any chunk. Only decompresses a chunk that has no stored summary.
+    pub fn read(chunk: &[u8]) -> Result<ChunkSummary, OutputError> {
+        ChunkSummary::from_chunk(chunk).map_or_else(|| Ok(unpack(chunk)?.summary()), Ok)
+    }
+
     /// Adds a line to the summary.
     pub(super) fn add_line(&mut self, partial: bool, stderr: bool, text: &str) {
         self.lines += 1;
@@ -67,7 +74,7 @@ pub fn is_log_command(text: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::output::{ChunkBuilder, OutputError, Stream, unpack};
+    use crate::output::{ChunkBuilder, Stream};
 
     #[test]
     fn large_chunk_contains_summary() {

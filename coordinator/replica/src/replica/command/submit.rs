@@ -255,6 +255,7 @@ impl Submit {
             branch: history::branch_of(&submission),
             stored_origin: submission.origin.clone(),
             bytes: 0,
+            output_bytes: 0,
             last_seq: 0,
             summary,
         };
