@@ -75,7 +75,7 @@ pub use restore::{
     list_first, list_other_owners, mark_unfinished, restore, restore_into, sorted_chunks_of, trees,
 };
 pub use save::chunking::split_file;
-pub use save::{Description, SaveResult, hash_files, save, save_scan};
+pub use save::{Description, SaveResult, hash_file, hash_files, save, save_scan};
 pub use scan::{
     Choice, OpenDirectory, Scan, ScanEntry, ScanKind, ScanLimits, Selector, compare_paths,
 };

@@ -80,7 +80,7 @@ impl From<&Metadata> for FileState {
 
 impl FileState {
     /// Returns whether any change after `moment` gives the file another state.
-    pub(crate) fn is_settled(&self, moment: (i64, u32)) -> bool {
+    pub fn is_settled(&self, moment: (i64, u32)) -> bool {
         // Some file systems round their times down to a multiple of two seconds, or of 10 ms.
         let latest = match self.ctime {
             (seconds, 0) => (seconds.saturating_add(1), 999_999_999),

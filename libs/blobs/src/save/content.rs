@@ -207,7 +207,7 @@ impl<'a> Reader<'a> {
 
 /// Reads at most `left` bytes from a file and appends them to `content`.
 #[expect(unsafe_code, reason = "avoids filling the buffer with zeros first")]
-fn append(
+pub(super) fn append(
     file: &File,
     content: &mut Vec<u8>,
     mut offset: u64,

@@ -30,6 +30,7 @@ use crate::inventory::DiscardingStore;
 use crate::manifest::ManifestWriter;
 use crate::{ChunkStore, Error, MARKER, Options, Result, Scan, SnapshotId, SnapshotIndex};
 pub use description::Description;
+pub use read::hash_file;
 use roles::Role;
 use upload::{ChunkBatch, Upload};
 

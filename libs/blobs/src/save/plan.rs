@@ -1,5 +1,6 @@
 //! Divides the files that must be read into jobs for the threads.
 
+use std::fs::File;
 use std::ops::Range;
 use std::os::unix::ffi::OsStrExt;
 
@@ -47,7 +48,11 @@ pub(crate) fn plan(entries: &[ScanEntry], files: &mut [UnreadFile]) -> Vec<ReadJ
         let size = entry.state.size;
         // Compressed files also use less disk space than their size, so only the file system can
         // tell whether a file has holes.
-        let pieces = if entry.disk_bytes < size { data(entry) } else { None };
+        let pieces = if entry.disk_bytes < size {
+            entry.open().ok().and_then(|it| data(&it, size))
+        } else {
+            None
+        };
         file.is_sparse = pieces.is_some();
         if file.is_sparse || size > MAX_SMALL_FILE {
             let whole = 0..size;
@@ -105,18 +110,17 @@ fn slices(file: usize, pieces: &[Range<u64>], jobs: &mut Vec<ReadJob>) {
 }
 
 /// Returns the ranges of a file that contain data, or `None` if the file has no holes.
-fn data(entry: &ScanEntry) -> Option<Vec<Range<u64>>> {
-    let (opened, size) = (entry.open().ok()?, entry.state.size);
+pub(super) fn data(opened: &File, size: u64) -> Option<Vec<Range<u64>>> {
     let mut data: Vec<Range<u64>> = Vec::new();
     let mut offset = 0;
     while offset < size {
-        let start = match seek(&opened, SeekFrom::Data(offset)) {
+        let start = match seek(opened, SeekFrom::Data(offset)) {
             Ok(start) => start.min(size),
             Err(Errno::NXIO) => break,
             // The file system does not support holes.
             Err(_) => return None,
         };
-        let end = seek(&opened, SeekFrom::Hole(start)).unwrap_or(size).clamp(start, size);
+        let end = seek(opened, SeekFrom::Hole(start)).unwrap_or(size).clamp(start, size);
         if end > start {
             data.push(start..end);
         }
