@@ -220,7 +220,7 @@ fn find_recent_option(request: &SubscribeRequest) -> Option<&'static str> {
 
 /// Extracts the sequence number from an event's JSON line. Only the keys `kind` and `time` may
 /// precede `seq`.
-fn parse_seq(line: &[u8]) -> Option<u64> {
+pub fn parse_seq(line: &[u8]) -> Option<u64> {
     const KEY: &[u8] = b",\"seq\":";
     let head = &line[..line.len().min(128)];
     let at = head.windows(KEY.len()).position(|window| window == KEY)? + KEY.len();

@@ -32,7 +32,7 @@ pub use access::{Access, Authority};
 pub use calls::BackupError;
 pub use client::{Client, Options};
 pub use error::{Error, Result};
-pub use events::Events;
+pub use events::{Events, parse_seq};
 pub use notice::Notice;
 pub use ready::ready;
 pub use shell::Shell;

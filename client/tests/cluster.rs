@@ -212,7 +212,8 @@ impl Events for Node {
                     let time = "2026-01-01T00:00:00.000Z";
                     format!("{{\"kind\":\"step-log\",\"time\":\"{time}\",\"seq\":{seq}}}").into()
                 });
-                let batch = EventBatch { lines: lines.collect(), last_seq: last };
+                let batch =
+                    EventBatch { lines: lines.collect(), last_seq: last, ..Default::default() };
                 Some((Ok(batch), Some(last)))
             }
         });

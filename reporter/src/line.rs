@@ -50,6 +50,11 @@ impl EventParser {
         create_event(line, &[])
     }
 
+    /// Creates the event for a chunk of output. `header` has the keys that its lines share.
+    pub fn with_chunk(header: &[u8], chunk: &[u8]) -> Result<StoredEvent, String> {
+        create_event(header, chunk)
+    }
+
     /// Parses the next event from `lines` and advances the slice past it. `lines` must not be
     /// empty.
     ///

@@ -36,6 +36,7 @@ pub fn print_events(runs: &dyn RunSource, args: &EventsArgs) -> Result<Exit, Fai
         repositories: args.repository.clone(),
         labels: args.label.clone(),
         statuses: args.status.clone(),
+        accepts_chunks: false,
     };
     // A cluster checks the namespace itself, and local runs ignore it.
     let filters = SubscribeRequest { namespace: String::new(), ..request.clone() };

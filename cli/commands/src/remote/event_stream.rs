@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use tenon_client::{Client, Error};
+use tenon_client::{Client, Error, parse_seq};
 use tenon_history::{ReadResult, StoredEvent};
 use tenon_proto::control::v1::{EventBatch, SubscribeRequest};
 use tenon_reporter::follow::Source;
@@ -41,12 +41,13 @@ pub struct EventStream {
 
 impl EventStream {
     /// Starts fetching the events of each request in turn. If `verbatim` is true, the JSON lines
-    /// are passed through unparsed.
+    /// are passed through unparsed. Otherwise, output arrives in its stored, compressed form.
     pub fn open(client: &Client, requests: Vec<SubscribeRequest>, verbatim: bool) -> EventStream {
         let client = client.clone();
         let request = requests.last().cloned().unwrap_or_default();
         EventStream::spawn(&request.run, request.follow, verbatim, |batches| async move {
             for request in requests {
+                let request = SubscribeRequest { accepts_chunks: !verbatim, ..request };
                 fetch_events(&batches, &client, request).await?;
             }
             Ok(())
@@ -126,12 +127,16 @@ impl Source for EventStream {
             self.lines_read = 0;
         }
         let mut rest = &self.batch.lines[self.lines_read..];
-        let stored: Result<StoredEvent, String> = match &mut self.restore {
-            Some(restore) => restore.event(&mut rest),
-            None => {
-                let line = EventParser::verbatim(&rest[0]);
+        let line = &rest[0];
+        let chunk = parse_seq(line).and_then(|seq| self.batch.chunks.get(&seq));
+        let stored: Result<StoredEvent, String> = match (&mut self.restore, chunk) {
+            (Some(restore), None) => restore.event(&mut rest),
+            (_, chunk) => {
                 rest = &rest[1..];
-                line
+                match chunk {
+                    Some(chunk) => EventParser::with_chunk(line, chunk),
+                    None => EventParser::verbatim(line),
+                }
             }
         };
         self.lines_read = self.batch.lines.len() - rest.len();

@@ -1,6 +1,7 @@
 //! Batches of lines from the event stream. Large batches are split into messages of limited size.
 
 use bytes::Bytes;
+use tenon_proto::control::v1::EventBatch;
 
 /// Approximate maximum size, in bytes, of a message with events. The limit is necessary because
 /// decompressed step output can be many times larger than the stored record.
@@ -40,6 +41,18 @@ impl LineBatch {
             false => seq_of_last_line(&text),
         };
         Some(LineBatch { text, last_seq })
+    }
+
+    /// Converts the batch to a protobuf message without copying the data. The trailing newline of
+    /// each line is omitted.
+    pub fn to_message(&self) -> EventBatch {
+        let mut lines = Vec::new();
+        let mut start = 0;
+        for (at, _) in self.text.iter().enumerate().filter(|(_, byte)| **byte == b'\n') {
+            lines.push(self.text.slice(start..at));
+            start = at + 1;
+        }
+        EventBatch { lines, last_seq: self.last_seq, ..EventBatch::default() }
     }
 }
 

@@ -6,25 +6,25 @@
 
 use tenon_fault::Result;
 
-use super::batch::LineBatch;
+use super::event_buffer::{EventBuffer, JsonLines};
 use super::subscription::{StreamItem, Subscription};
 
 /// Converts a batch to a message. Also returns the position that the client learns from it.
-pub type Encode<T> = fn(LineBatch) -> (T, u64);
+pub type Encode<T, B = JsonLines> = fn(<B as EventBuffer>::Batch) -> (T, u64);
 
 /// A subscription that returns [`StreamItem::Idle`] whenever its client needs the position.
-pub struct ClientStream<T> {
-    subscription: Subscription,
-    encode: Encode<T>,
+pub struct ClientStream<T, B: EventBuffer = JsonLines> {
+    subscription: Subscription<B>,
+    encode: Encode<T, B>,
     /// The last position that the client knows.
     known: u64,
     /// The next item, if it was already read from the subscription.
     pending: Option<Result<StreamItem<(T, u64)>>>,
 }
 
-impl<T: Send + 'static> ClientStream<T> {
+impl<T: Send + 'static, B: EventBuffer> ClientStream<T, B> {
     /// Wraps a new subscription. `starts_now` says that the client does not know its start.
-    pub fn new(subscription: Subscription, starts_now: bool, encode: Encode<T>) -> Self {
+    pub fn new(subscription: Subscription<B>, starts_now: bool, encode: Encode<T, B>) -> Self {
         let known = subscription.seq();
         let pending = starts_now.then_some(Ok(StreamItem::Idle(known)));
         ClientStream { subscription, encode, known, pending }

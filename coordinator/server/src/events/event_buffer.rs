@@ -1,12 +1,15 @@
-//! The two forms in which a subscription returns events: JSON lines for clients, and decoded events
-//! for readers in this process.
+//! The forms in which a subscription returns events: JSON lines for clients, stored chunks for the
+//! command line, and decoded events for readers in this process.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
+use bytes::Bytes;
 use tenon_engine::Event;
 use tenon_fault::{Fault, Result};
 use tenon_history::StoredEvent;
-use tenon_journal::output::{self, Chunk, Line};
+use tenon_journal::output::{self, Chunk, ChunkSummary, Line};
+use tenon_proto::control::v1::EventBatch;
 use tenon_reporter::json::JsonLineWriter;
 
 use super::batch::LineBatch;
@@ -91,6 +94,49 @@ impl EventBuffer for JsonLines {
     }
 }
 
+/// Collects events like [`JsonLines`], but leaves whole chunks of output as they are stored.
+#[derive(Default)]
+pub struct StoredChunks {
+    lines: JsonLines,
+    chunks: BTreeMap<u64, Bytes>,
+    chunk_bytes: usize,
+}
+
+impl EventBuffer for StoredChunks {
+    type Batch = EventBatch;
+
+    fn push(
+        &mut self,
+        event: &StoredEvent,
+        seq: u64,
+        skipped: u64,
+        limit: usize,
+    ) -> Result<AddedPart> {
+        if event.chunk().is_empty() || skipped > 0 {
+            return self.lines.push(event, seq, skipped, limit);
+        }
+        let summary = ChunkSummary::read(event.chunk()).map_err(Fault::internal)?;
+        if summary.lines as usize > limit {
+            return self.lines.push(event, seq, skipped, limit);
+        }
+        self.lines.text.extend_from_slice(event.header());
+        self.lines.text.push(b'\n');
+        self.chunks.insert(seq, Bytes::copy_from_slice(event.chunk()));
+        self.chunk_bytes += event.chunk().len();
+        Ok(AddedPart { numbers: summary.lines.into(), is_last: true })
+    }
+
+    fn size(&self) -> usize {
+        self.lines.size() + self.chunk_bytes
+    }
+
+    fn take(&mut self, last_seq: u64) -> Option<EventBatch> {
+        let StoredChunks { lines, chunks, .. } = std::mem::take(self);
+        let batch = LineBatch { text: lines.text.into(), last_seq }.to_message();
+        (!batch.lines.is_empty()).then_some(EventBatch { chunks, ..batch })
+    }
+}
+
 /// An event with its decompressed lines of output.
 pub struct DecodedEvent {
     pub event: Event,
@@ -166,15 +212,20 @@ mod tests {
 
     const LINES: u64 = 10_000;
 
-    /// Passes a chunk of numbered lines through a buffer, and returns the batches.
-    fn read_in_batches<B: EventBuffer>() -> Vec<B::Batch> {
+    /// Returns an event with a chunk of numbered lines.
+    fn output_event() -> StoredEvent {
         let mut builder = ChunkBuilder::new();
         (0..LINES).for_each(|it| builder.push(0, Stream::Stdout, false, &it.to_string()).unwrap());
         let (lines, chunk) = builder.finish();
         let output = Some(Output { lines, chunk });
         let event =
             Event { seq: 1, run_seq: Some(1), output, ..Event::new(Kind::StepLog, Time(0)) };
-        let stored = StoredEvent::new(tenon_history::encode(&event)).unwrap();
+        StoredEvent::new(tenon_history::encode(&event)).unwrap()
+    }
+
+    /// Passes the event through a buffer, and returns the batches.
+    fn read_in_batches<B: EventBuffer>() -> Vec<B::Batch> {
+        let stored = output_event();
         let (mut buffer, mut batches, mut skipped) = (B::default(), Vec::new(), 0);
         while skipped < LINES {
             let added = buffer.push(&stored, 1, skipped, usize::MAX).unwrap();
@@ -184,6 +235,19 @@ mod tests {
             batches.extend(buffer.take(skipped));
         }
         batches
+    }
+
+    #[test]
+    fn only_whole_chunks_are_sent_as_they_are_stored() {
+        let stored = output_event();
+        let [batch] = &read_in_batches::<StoredChunks>()[..] else { panic!("one chunk fits") };
+        assert_eq!(batch.lines, [stored.header()]);
+        assert_eq!((&batch.chunks[&1][..], batch.last_seq), (stored.chunk(), LINES));
+
+        let mut buffer = StoredChunks::default();
+        assert_eq!(buffer.push(&stored, 1, LINES - 2, usize::MAX).unwrap().numbers, 2);
+        let batch = buffer.take(LINES).unwrap();
+        assert_eq!((batch.lines.len(), batch.chunks.len()), (2, 0));
     }
 
     #[test]

@@ -6,9 +6,10 @@ use tenon_proto::control::v1::{EventBatch, SINCE_HEADER, SubscribeRequest};
 use tonic::{Request, Response, Status};
 
 use super::{ResponseStream, Service, request_context};
+use crate::api::RequestContext;
 use crate::events::batch::LineBatch;
-use crate::events::client_stream::ClientStream;
-use crate::events::event_buffer::JsonLines;
+use crate::events::client_stream::{ClientStream, Encode};
+use crate::events::event_buffer::{EventBuffer, JsonLines, StoredChunks};
 use crate::events::subscription::StreamItem;
 use crate::fault::to_status;
 
@@ -25,39 +26,47 @@ impl Events for Service {
             "" => context.caller.add_audit_detail("all runs"),
             run => context.caller.add_audit_detail(format!("run {run}")),
         }
-        let starts_now = request.get_ref().since_now;
-        let open = self.api.subscribe::<JsonLines>(request.into_inner(), &context);
+        let request = request.into_inner();
+        // Clients count the lines of a batch towards their limit.
+        if request.accepts_chunks && request.limit.is_none() {
+            return self.stream_events::<StoredChunks>(request, &context, with_position).await;
+        }
+        let encode = |batch: LineBatch| with_position(batch.to_message());
+        self.stream_events::<JsonLines>(request, &context, encode).await
+    }
+}
+
+impl Service {
+    async fn stream_events<B: EventBuffer>(
+        &self,
+        request: SubscribeRequest,
+        context: &RequestContext,
+        encode: Encode<EventBatch, B>,
+    ) -> Result<Response<ResponseStream<EventBatch>>, Status> {
+        let starts_now = request.since_now;
+        let open = self.api.subscribe::<B>(request, context);
         let subscription = self.with_metrics("subscribe", open).await?;
-        let events = ClientStream::new(subscription, starts_now, |batch| {
-            (batch_message(&batch), batch.last_seq)
-        });
+        let events = ClientStream::new(subscription, starts_now, encode);
         let since = events.seq();
         let batches = stream::unfold(Some(events), |events| async {
             let mut events = events?;
             match events.next().await {
                 Ok(StreamItem::Batch(message)) => Some((Ok(message), Some(events))),
                 Ok(StreamItem::Idle(last_seq)) => {
-                    let position = EventBatch { lines: Vec::new(), last_seq };
+                    let position = EventBatch { last_seq, ..EventBatch::default() };
                     Some((Ok(position), Some(events)))
                 }
                 Ok(StreamItem::End) => None,
                 Err(fault) => Some((Err(to_status(fault)), None)),
             }
         });
-        let mut response = Response::<Self::SubscribeStream>::new(Box::pin(batches));
+        let mut response = Response::<ResponseStream<EventBatch>>::new(Box::pin(batches));
         response.metadata_mut().insert(SINCE_HEADER, since.into());
         Ok(response)
     }
 }
 
-/// Converts a batch of events to a protobuf message without copying the data. The trailing newline
-/// of each line is omitted.
-fn batch_message(batch: &LineBatch) -> EventBatch {
-    let mut lines = Vec::new();
-    let mut start = 0;
-    for (at, _) in batch.text.iter().enumerate().filter(|(_, byte)| **byte == b'\n') {
-        lines.push(batch.text.slice(start..at));
-        start = at + 1;
-    }
-    EventBatch { lines, last_seq: batch.last_seq }
+fn with_position(batch: EventBatch) -> (EventBatch, u64) {
+    let last_seq = batch.last_seq;
+    (batch, last_seq)
 }

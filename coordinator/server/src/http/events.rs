@@ -68,6 +68,7 @@ async fn stream_events(mut call: ApiCall, run: String) -> Result<Response> {
         repositories: split_values(query, "repository"),
         labels: query.all("label"),
         statuses: split_values(query, "status"),
+        accepts_chunks: false,
     };
     let sends_heartbeats = query.flag("heartbeat")?.unwrap_or(false);
     let may_be_over = !request.follow || !request.run.is_empty();
