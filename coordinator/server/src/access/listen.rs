@@ -13,6 +13,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
+use rustix::net::sockopt::set_tcp_user_timeout;
 use tenon_fault::{Fault, Result};
 use tenon_node::audit::Audit;
 use tenon_trust::{Certificate, PublicCertificate, SharedIdentity, tls};
@@ -41,6 +42,9 @@ pub const QUEUE_CAPACITY: usize = 64;
 /// Minimum interval between two log messages about too many connections. It prevents a flood of
 /// messages.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+/// The time in milliseconds after which the kernel closes a connection that accepts no data. It is
+/// longer than [`Limits::stall_timeout`], so that a slow client can read why its stream has ended.
+const WRITE_TIMEOUT_MS: u32 = 35_000;
 /// The response to a client that sends HTTP without TLS to a server with TLS.
 const TLS_REQUIRED_RESPONSE: &[u8] = b"HTTP/1.1 400 Bad Request\r\ncontent-type: text/plain\r\n\
     connection: close\r\n\r\nThis port speaks TLS: use https://\n";
@@ -175,6 +179,8 @@ async fn start_connection(
     permit: OwnedSemaphorePermit,
 ) -> Result<AcceptedConnection, Option<String>> {
     let late = |what: &str| Some(format!("timeout while waiting for {what}"));
+    // This only fails for a connection that is already closed.
+    let _ = set_tcp_user_timeout(&stream, WRITE_TIMEOUT_MS);
     let mut connection = ConnectionInfo::new(from);
     if let Some(owners) = owners {
         connection.is_from_owner = owners.own_client_of(&stream).await;

@@ -25,6 +25,7 @@ use super::event_buffer::{EventBuffer, JsonLines};
 use super::event_filter::{EventFilter, EventHeader};
 use super::record_selector::{BATCH_BYTES, RecordSelector, read_records};
 use super::run_start::find_run_keys;
+use super::stall_watch::StallWatch;
 use super::stream_limits::CountedStream;
 
 /// The time for which the stream of a deleted run waits until its last events are visible.
@@ -49,8 +50,7 @@ pub enum StreamItem<Batch = LineBatch> {
 pub struct StreamTimeouts {
     /// Time after which a stream without new events returns [`StreamItem::Idle`].
     pub idle_interval: Duration,
-    /// Time after which the stream fails if events are available, but the client does not read
-    /// them.
+    /// Time after which the stream fails if the client does not read the returned events.
     pub stall_timeout: Duration,
     /// How long an idle stream stays open after this coordinator loses contact with the cluster.
     /// The client then resumes on another coordinator.
@@ -71,13 +71,10 @@ pub struct Subscription<B = JsonLines> {
     cursor: Arc<Mutex<Cursor<B>>>,
     /// See [`Subscription::seq`]. The cursor is ahead of it while it holds events.
     seq: u64,
-    /// The time at which the last batch was returned, if more data was waiting then. Used to detect
-    /// slow clients.
-    last_returned_at: Option<Instant>,
     /// The time at which this coordinator became unable to serve requests. Reset to `None` when it
     /// is ready again or a new record arrives.
     not_ready_since: Option<Instant>,
-    _counted: CountedStream,
+    stall_watch: StallWatch,
 }
 
 /// Records of the event log, each with its index.
@@ -174,9 +171,8 @@ impl<B: EventBuffer> Subscription<B> {
             timeouts,
             seq: cursor.seq,
             cursor: Arc::new(Mutex::new(cursor)),
-            last_returned_at: None,
             not_ready_since: None,
-            _counted: counted,
+            stall_watch: StallWatch::new(counted, timeouts.stall_timeout),
         })
     }
 
@@ -215,11 +211,19 @@ impl<B: EventBuffer> Subscription<B> {
         idle_at: Option<Instant>,
         convert: impl FnOnce(B::Batch) -> T + Clone + Send + Sync + 'static,
     ) -> Result<StreamItem<T>> {
-        if let Some(taken) = self.last_returned_at.take()
-            && taken.elapsed() > self.timeouts.stall_timeout
-        {
-            return Err(self.too_slow());
+        if !self.stall_watch.resume() && !lock(&self.cursor).is_finished() {
+            return Err(slow_client_error(self.timeouts.stall_timeout));
         }
+        let item = self.read_before(idle_at, convert).await;
+        self.stall_watch.wait_for_client();
+        item
+    }
+
+    async fn read_before<T: Send + 'static>(
+        &mut self,
+        idle_at: Option<Instant>,
+        convert: impl FnOnce(B::Batch) -> T + Clone + Send + Sync + 'static,
+    ) -> Result<StreamItem<T>> {
         if self.shutdown.is_cancelled() {
             return Err(stopping_error());
         }
@@ -241,13 +245,7 @@ impl<B: EventBuffer> Subscription<B> {
             };
             self.seq = lock(&self.cursor).returned_seq().unwrap_or(self.seq);
             match progress {
-                Progress::Batch(batch) => {
-                    let cursor = lock(&self.cursor);
-                    if cursor.buffer.size() > 0 || cursor.next <= *self.visible.borrow() {
-                        self.last_returned_at = Some(Instant::now());
-                    }
-                    return Ok(StreamItem::Batch(batch));
-                }
+                Progress::Batch(batch) => return Ok(StreamItem::Batch(batch)),
                 _ if lock(&self.cursor).has_ended => {}
                 // Events that do not match the filter must not delay the idle signal.
                 _ if idle_at.is_some_and(|idle_at| Instant::now() >= idle_at) => {
@@ -292,15 +290,13 @@ impl<B: EventBuffer> Subscription<B> {
         }
         Ok(())
     }
+}
 
-    fn too_slow(&self) -> Fault {
-        let message = format!(
-            "the client has not read the waiting events for {} s",
-            self.timeouts.stall_timeout.as_secs()
-        );
-        Fault::new(codes::OVERLOADED_SLOW_SUBSCRIBER, message)
-            .hint("no events are lost; continue after the last seq that you have received")
-    }
+/// Creates the error for a client that has read nothing for `timeout`.
+fn slow_client_error(timeout: Duration) -> Fault {
+    let message = format!("the client has not read the waiting events for {} s", timeout.as_secs());
+    Fault::new(codes::OVERLOADED_SLOW_SUBSCRIBER, message)
+        .hint("no events are lost; continue after the last seq that you have received")
 }
 
 /// Reads the next records up to the index `visible`, and formats one batch of them. Also returns the
