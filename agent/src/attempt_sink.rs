@@ -230,6 +230,7 @@ impl Sink for AttemptSink {
     }
 
     fn mask_notes(&self, masker: &AttemptMasker) {
+        masker.keep_for_run(&self.attempt.run_id);
         *self.masker.lock().unwrap_or_else(PoisonError::into_inner) = masker.clone();
     }
 

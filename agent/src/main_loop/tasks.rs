@@ -157,6 +157,7 @@ impl MainLoop {
             self.runs.remove(&run);
             self.ended.forget_run(&run);
             self.outgoing.output_orders.forget(&run);
+            tenon_task::record::forget_masker(&run);
             // Discard start commands for this run. Otherwise its attempts would start again,
             // because the agent no longer remembers that they have ended.
             self.lease_manager.deferred.retain(|deferred| !deferred.starts_of(&run));

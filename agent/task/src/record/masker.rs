@@ -13,6 +13,7 @@ use tenon_confined::ConfinedDir;
 use tenon_limits::{Bytes, Count};
 use tenon_proto::agent::v1::StepEnded;
 
+use super::shared_masker::SharedMasker;
 use crate::mask::Masker;
 
 /// The name of the file to which a container appends values that must be masked, one per line. It
@@ -44,7 +45,7 @@ pub struct AttemptMasker(Arc<Mutex<State>>);
 
 #[derive(Default)]
 struct State {
-    initial: Vec<Vec<u8>>,
+    initial: Arc<SharedMasker>,
     late: BTreeSet<Vec<u8>>,
     /// The masker for both the initial and the late values.
     all: Masker,
@@ -56,9 +57,14 @@ struct State {
 impl AttemptMasker {
     /// Creates a masker for the secret values that the coordinators know.
     pub fn new(initial: &[Vec<u8>]) -> AttemptMasker {
-        let all = Masker::new(initial.iter().map(Vec::as_slice));
-        let state = State { initial: initial.to_vec(), all, ..State::default() };
+        let initial = SharedMasker::find_or_create(initial);
+        let state = State { all: initial.masker(), initial, ..State::default() };
         AttemptMasker(Arc::new(Mutex::new(state)))
+    }
+
+    /// Lets later attempts of a run reuse the masker for the values that the coordinators know.
+    pub fn keep_for_run(&self, run: &str) {
+        self.state().initial.keep_for(run);
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -71,7 +77,8 @@ impl AttemptMasker {
         let known = state.late.len();
         state.late.extend(values.into_iter().filter(|value| !value.is_empty()));
         if state.late.len() > known {
-            state.all = Masker::new(state.initial.iter().chain(&state.late).map(Vec::as_slice));
+            state.all =
+                Masker::new(state.initial.values.iter().chain(&state.late).map(Vec::as_slice));
         }
     }
 
@@ -117,7 +124,7 @@ impl AttemptMasker {
     /// Returns a masker for the known values in lower case.
     pub(crate) fn for_lower_case(&self) -> Masker {
         let state = self.state();
-        let values = state.initial.iter().chain(&state.late);
+        let values = state.initial.values.iter().chain(&state.late);
         let values: Vec<Vec<u8>> = values.map(|value| value.to_ascii_lowercase()).collect();
         Masker::new(values.iter().map(Vec::as_slice))
     }

@@ -9,6 +9,7 @@ mod masker;
 mod pace;
 mod packer;
 mod reports;
+mod shared_masker;
 mod tail;
 mod window;
 
@@ -21,4 +22,5 @@ pub use pace::Pace;
 pub use reports::{
     ContainerDetails, NEVER_STARTED, keep_last_line, output, sidecar_ended, step_ended,
 };
+pub use shared_masker::forget_masker;
 pub use window::{OutputPermit, OutputShare, OutputWindow};
