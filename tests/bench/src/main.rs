@@ -36,6 +36,7 @@ mod merge;
 mod neighbour;
 mod next_commit;
 mod objects;
+mod output;
 mod past;
 mod process;
 mod project;
@@ -89,6 +90,7 @@ const SUITES: [(&str, &[&str]); 2] = [
         &[
             "start",
             "lines",
+            "output",
             "connected",
             "secured",
             "churn",
@@ -149,6 +151,7 @@ async fn measure(setting: &Setting) -> Result<()> {
             "events" => events::measure(setting).await?,
             "start" => start::measure(setting).await?,
             "lines" => lines::measure(setting).await?,
+            "output" => output::measure(setting).await?,
             "churn" => churn::measure(setting).await?,
             "connected" => connected::measure(setting).await?,
             "files" => files::measure(setting).await?,
