@@ -9,7 +9,9 @@ use std::path::{Path, PathBuf};
 use tenon_limits::{Limit, Meter};
 
 use crate::manifest::{ManifestReader, Meta, Record, Segment};
-use crate::{ChunkId, ChunkStore, ConfinedLinks, EncodedChunk, Error, Result, SnapshotId};
+use crate::{
+    ChunkId, ChunkStore, ConfinedLinks, EncodedChunk, Error, Result, ScanEntry, SnapshotId,
+};
 
 /// The maximum number of zeros that a reader produces at once for a hole in a sparse file.
 const MAX_HOLE_PIECE: u64 = 1 << 20;
@@ -235,6 +237,34 @@ impl<'a> ContentReader<'a> {
     /// Returns the content of a file as a stream. A missing or damaged chunk causes an I/O error.
     pub fn read<'r>(&'r mut self, file: &'r SnapshotFile) -> impl Read + use<'r, 'a> {
         self.read_segments(file.snapshot, &file.segments)
+    }
+
+    /// Returns the data of a file from [`Scan::of_snapshot`](crate::Scan::of_snapshot) in pieces, each
+    /// with its offset. Leaves out holes.
+    pub fn read_data<'r>(
+        &'r mut self,
+        snapshot: SnapshotId,
+        file: &'r ScanEntry,
+    ) -> impl Iterator<Item = Result<(u64, Vec<u8>)>> + use<'r, 'a> {
+        self.snapshot = Some(snapshot);
+        let segments = file.content.as_ref().map_or(&[][..], |known| &known.content);
+        let mut end = 0;
+        segments.iter().enumerate().filter_map(move |(position, segment)| {
+            let (offset, next) = (end, &segments[position + 1..]);
+            end += segment.length();
+            let data = match segment {
+                Segment::Hole { .. } => return None,
+                Segment::Chunk { id, length } => self.read_range(*id, 0, *length, next),
+                Segment::Part(part) => {
+                    self.read_range(part.id, part.offset, part.length, next).and_then(|data| {
+                        let reason = "a part of it does not have the hash in the manifest";
+                        let is_intact = ChunkId::of(&data) == part.hash;
+                        is_intact.then_some(data).ok_or(Error::Damaged { id: part.id, reason })
+                    })
+                }
+            };
+            Some(data.map(|data| (offset, data)))
+        })
     }
 
     pub(crate) fn read_segments<'r>(
