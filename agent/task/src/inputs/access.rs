@@ -12,17 +12,31 @@ use rustix::io::Errno;
 pub use tenon_entrypoint::access_list::Delegate;
 use tenon_entrypoint::access_list::{ATTRIBUTE, AccessList};
 
+use super::listing::Entry;
+use crate::directories::user;
+
 /// The size in bytes of an ACL with one named user or group: the version and five entries.
 const ACL_BYTES: usize = 4 + 5 * 8;
 
-/// Returns the delegate of a file, and the mode that the file would have without it. `mode` is the
-/// mode that `stat` reports. Returns `None` if the file has no ACL, or another kind of ACL.
-pub fn read_delegate(path: &Path, mode: u32) -> Option<(Delegate, u32)> {
+/// Returns the ACL of a file, or `None` if it has none that can contain a delegate.
+pub fn read_access_list(path: &Path) -> Option<Vec<u8>> {
     let mut value = [0_u8; ACL_BYTES];
     let length = getxattr(path, ATTRIBUTE, &mut value[..]).ok()?;
-    let list = AccessList::decode(&value[..length])?;
+    Some(value[..length].to_vec())
+}
+
+/// Gives an entry the mode and owner that it would have without the delegate in its ACL. Returns the
+/// delegate, or `None` for another kind of ACL.
+pub fn apply_delegate(entry: &mut Entry, list: &[u8]) -> Option<Delegate> {
+    let list = AccessList::decode(list)?;
     let delegate = list.delegate()?;
-    Some((delegate, (mode & !0o777) | list.without(delegate)?.mode()))
+    entry.mode = (entry.mode & !0o777) | list.without(delegate)?.mode();
+    if let Delegate::User(uid) = delegate
+        && user() != 0
+    {
+        entry.uid = uid;
+    }
+    Some(delegate)
 }
 
 /// Gives a delegate the permissions that the owner has in `mode`. Does nothing if the file system

@@ -6,15 +6,13 @@ use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
 use rustix::fs::OFlags;
-use tenon_blobs::ChunkId;
+use tenon_blobs::{ChunkId, compare_paths};
 use tokio_util::sync::CancellationToken;
 
-use super::apply::read_state;
 use super::listing::{Change, Entry, Kind, has_same_content};
-use super::node::Node;
 use super::outputs::open_locked;
 use super::patterns::Selection;
-use super::scan::{Scan, may_be_mount_point};
+use super::source::Source;
 use super::workspace::Workspace;
 use crate::directories::make_dir;
 
@@ -61,14 +59,17 @@ pub fn lock_workspaces<'a>(
 /// been applied before a restart of the agent.
 pub fn find_obstacles(
     workspace: &Workspace,
+    source: &Source,
     selection: &Selection<'_>,
     changes: &[Change],
     is_resumed: bool,
     cancel: &CancellationToken,
 ) -> io::Result<Obstacles> {
-    let seen = workspace.visible().map(Entry::path).chain(changes.iter().map(Change::path));
-    let seen: HashSet<&Path> = seen.collect();
-    let (mut tree, mut obstacles) = (workspace.open()?, Obstacles::default());
+    let is_seen = |path: &Path| {
+        let position = changes.binary_search_by(|change| compare_paths(change.path(), path));
+        position.is_ok() || workspace.find(path).is_some()
+    };
+    let (mut finder, mut obstacles) = (source.open(workspace)?, Obstacles::default());
     let (mut created, mut searched) = (HashSet::new(), None);
     // A change of attributes can also be applied to other content.
     for change in changes.iter().filter(|change| !change.keeps_content() || change.is_recreated) {
@@ -77,10 +78,11 @@ pub fn find_obstacles(
         if leaves_directory {
             created.insert(path);
         }
-        // An inaccessible path is reported when the changes are applied.
-        let Ok(node) = tree.find(path) else { continue };
-        let current = node.as_ref().map(|node| read_state(node, path, &[before, after]));
-        let current = current.transpose()?.filter(|current| current.kind() != Kind::Special);
+        let current = match finder.find(path, &[before, after]) {
+            // An inaccessible path is reported when the changes are applied.
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => continue,
+            found => found?.filter(|current| current.kind() != Kind::Special),
+        };
         // If two tasks append the same text, the file must get it twice.
         let is_done =
             has_same_content(current.as_ref(), after) && (is_resumed || !change.is_append);
@@ -88,31 +90,19 @@ pub fn find_obstacles(
             let is_unseen = before.is_none() && !selection.includes_file(path)?;
             let paths = if is_unseen { &mut obstacles.unseen } else { &mut obstacles.changed };
             paths.push(path.to_owned());
-        } else if let Some(directory) = node.filter(|node| node.metadata.is_dir()) {
+        } else if current.as_ref().is_some_and(Entry::is_directory) {
             let is_searched = searched.is_some_and(|parent: &Path| path.starts_with(parent));
             if (!leaves_directory || change.is_recreated) && !is_searched {
-                obstacles.unseen.extend(find_unseen(&directory, path, &seen, cancel)?);
+                let below = finder.list_below(path, cancel)?.into_iter();
+                obstacles.unseen.extend(below.filter(|path| !is_seen(path)));
                 searched = Some(path);
             }
         } else if after.is_some()
             && !path.parent().is_some_and(|parent| created.contains(parent))
-            && tree.parent_of(path)?.is_none()
+            && !finder.has_parent_of(path)?
         {
             obstacles.changed.push(path.to_owned());
         }
     }
     Ok(obstacles)
-}
-
-/// Returns the paths below a directory of the workspace that are not in `seen`.
-fn find_unseen(
-    directory: &Node,
-    path: &Path,
-    seen: &HashSet<&Path>,
-    cancel: &CancellationToken,
-) -> io::Result<Vec<PathBuf>> {
-    let entries = Scan::view(cancel).skip_closed_directories().run(directory)?;
-    let entries = entries.iter().filter(|entry| !may_be_mount_point(entry));
-    let paths = entries.map(|entry| path.join(entry.path()));
-    Ok(paths.filter(|path| !seen.contains(path.as_path())).collect())
 }

@@ -11,9 +11,9 @@ use prost::Message as _;
 use tenon_confined::{ConfinedDir, Visit, Visitor, WalkEntry};
 use tokio_util::sync::CancellationToken;
 
-use super::files::State;
 use super::outputs::{MAX_LIST_BYTES, OutputList};
 use super::scan::{INPUT_LIMITS, WALK_LIMITS, check_cancelled};
+use super::state::State;
 use super::workspace::Workspace;
 use crate::directories::make_dir;
 

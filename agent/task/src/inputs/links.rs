@@ -11,6 +11,7 @@ use tokio_util::sync::CancellationToken;
 use super::listing::Kind;
 use super::patterns::Selection;
 use super::scan::check_cancelled;
+use super::source::Source;
 use super::workspace::{Workspace, as_path};
 
 /// The maximum number of names in the path of a target, including those in the links on its way.
@@ -19,17 +20,18 @@ const MAX_NAMES: usize = 256;
 /// Returns the first link whose target exists but is not an input, and this target.
 pub fn find_hidden_target<'a>(
     workspace: &'a Workspace,
+    source: &Source,
     selection: &Selection<'_>,
     cancel: &CancellationToken,
 ) -> io::Result<Option<(&'a Path, PathBuf)>> {
     let entries = workspace.inputs.iter().filter(|entry| entry.kind() == Kind::Link);
     let links = entries.clone().map(|link| (link.path(), as_path(&link.content))).collect();
-    let root = workspace.open()?.root;
+    let mut finder = source.open(workspace)?;
     // The path can continue behind a link that is not an input.
-    let exists = |target: &Path| {
-        target.ancestors().any(|path| {
-            let found = root.find(path).ok().flatten();
-            found.is_some_and(|found| path == target || found.metadata.is_symlink())
+    let mut exists = |target: &Path| {
+        target.ancestors().filter(|path| !path.as_os_str().is_empty()).any(|path| {
+            let found = finder.find(path, &[]).ok().flatten();
+            found.is_some_and(|found| path == target || found.kind() == Kind::Link)
         })
     };
     for link in entries {

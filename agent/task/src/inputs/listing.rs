@@ -1,7 +1,9 @@
 //! Lists of files with their states, and the differences between them. This module does no I/O.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::path::Path;
+
+use tenon_blobs::compare_paths;
 
 use super::workspace::as_path;
 
@@ -39,9 +41,21 @@ pub struct Entry {
     /// The modification time in nanoseconds since the Unix epoch.
     #[prost(int64, tag = "8")]
     pub modified_ns: i64,
-    /// The creation time of a directory in nanoseconds since the Unix epoch, or 0 if it is unknown.
+    /// For a directory in a view, a number that changes if the directory is replaced. 0 if it is unknown.
     #[prost(uint64, tag = "9")]
-    pub created_ns: u64,
+    pub identity: u64,
+    /// The number of a file's inode.
+    #[prost(uint64, tag = "10")]
+    pub inode: u64,
+    /// The change time of a file in nanoseconds since the Unix epoch.
+    #[prost(int64, tag = "11")]
+    pub changed_ns: i64,
+    /// Whether every change of a file since it was hashed has given it another change time.
+    #[prost(bool, tag = "12")]
+    pub is_settled: bool,
+    /// A number that all names of a file share, or 0 if the file has only one name.
+    #[prost(uint64, tag = "13")]
+    pub link_group: u64,
 }
 
 impl Entry {
@@ -69,6 +83,27 @@ impl Entry {
     pub fn owner(&self) -> (u32, u32) {
         (self.uid, self.gid)
     }
+
+    /// Returns whether a file that was listed again still has the content of this entry.
+    pub fn is_untouched(&self, now: &Entry) -> bool {
+        let state = |it: &Entry| (it.kind, it.inode, it.changed_ns, it.modified_ns, it.size);
+        self.is_settled && state(self) == state(now)
+    }
+
+    /// Clears the fields that only have a meaning on this machine.
+    pub fn forget_inode(&mut self) {
+        (self.identity, self.inode, self.changed_ns, self.link_group) = (0, 0, 0, 0);
+        self.is_settled = false;
+    }
+}
+
+pub fn to_nanoseconds((seconds, nanoseconds): (i64, u32)) -> i64 {
+    seconds.saturating_mul(1_000_000_000).saturating_add(nanoseconds.into())
+}
+
+/// Returns entries by their raw paths, which are faster to hash than a [`Path`].
+pub fn by_path<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> HashMap<&'a [u8], &'a Entry> {
+    entries.into_iter().map(|entry| (&entry.raw_path[..], entry)).collect()
 }
 
 /// Returns whether two states of a path have the same kind and content, or are both absent.
@@ -91,11 +126,18 @@ pub struct Change {
     /// Whether the steps have removed a directory, and created another one with its name.
     #[prost(bool, tag = "4")]
     pub is_recreated: bool,
+    /// If `after` is another name of an unchanged file or of an earlier change, the path of that file.
+    #[prost(bytes = "vec", tag = "5")]
+    pub hard_link: Vec<u8>,
 }
 
 impl Change {
     pub fn path(&self) -> &Path {
-        self.after.as_ref().or(self.before.as_ref()).map_or(Path::new(""), Entry::path)
+        as_path(self.raw_path())
+    }
+
+    pub fn raw_path(&self) -> &[u8] {
+        self.after.as_ref().or(self.before.as_ref()).map_or(&[], |entry| &entry.raw_path)
     }
 
     /// Returns whether only attributes have changed, such as the mode.
@@ -116,31 +158,38 @@ pub fn compare<'a>(
     after: &'a [Entry],
     has_relevant_time: impl Fn(&Path) -> bool,
 ) -> Vec<Change> {
-    let mut pairs: BTreeMap<&Path, (Option<&Entry>, Option<&Entry>)> = BTreeMap::new();
-    for entry in before {
-        pairs.entry(entry.path()).or_default().0 = Some(entry);
-    }
-    for entry in after {
-        pairs.entry(entry.path()).or_default().1 = Some(entry);
-    }
-    let changes = pairs.into_values().filter_map(|(old, new)| {
-        let is_recreated = old.zip(new).is_some_and(|(old, new)| {
-            old.created_ns != 0 && new.created_ns != 0 && old.created_ns != new.created_ns
+    let (mut before, mut changes) = (by_path(before), Vec::new());
+    let (mut unchanged_links, mut changed_links) = (HashMap::new(), Vec::new());
+    for new in after {
+        let old = before.remove(&new.raw_path[..]);
+        let is_recreated = old.is_some_and(|old| {
+            old.identity != 0 && new.identity != 0 && old.identity != new.identity
         });
-        let is_unchanged = old.zip(new).is_some_and(|(old, new)| {
+        let is_unchanged = old.is_some_and(|old| {
             let is_touched = new.is_file() && old.modified_ns != new.modified_ns;
             old.is_equivalent(new)
                 && old.owner() == new.owner()
                 && !(is_touched && has_relevant_time(new.path()))
         });
-        (is_recreated || !is_unchanged).then(|| Change {
-            before: old.cloned(),
-            after: new.cloned(),
-            is_append: false,
-            is_recreated,
-        })
-    });
-    changes.collect()
+        if is_recreated || !is_unchanged {
+            changed_links.extend((new.link_group != 0).then_some((changes.len(), new)));
+            let (before, after) = (old.cloned(), Some(new.clone()));
+            changes.push(Change { before, after, is_recreated, ..Change::default() });
+        } else if new.link_group != 0 {
+            unchanged_links.entry(new.link_group).or_insert(&new.raw_path);
+        }
+    }
+    let mut originals = unchanged_links;
+    for (position, file) in changed_links {
+        let original = *originals.entry(file.link_group).or_insert(&file.raw_path);
+        if *original != file.raw_path {
+            changes[position].hard_link.clone_from(original);
+        }
+    }
+    let removal = |old: &Entry| Change { before: Some(old.clone()), ..Change::default() };
+    changes.extend(before.into_values().map(removal));
+    changes.sort_by(|one, other| compare_paths(one.path(), other.path()));
+    changes
 }
 
 /// Appends a field to the input of a hash, so that it cannot be confused with its neighbours.
@@ -149,10 +198,16 @@ pub fn append_field(buffer: &mut Vec<u8>, field: &[u8]) {
     buffer.extend(field);
 }
 
-/// Appends the paths, kinds, modes and contents of a listing to the input of a hash.
+/// Appends the paths, kinds, modes, contents and hard links of a listing to the input of a hash.
 pub fn append_listing(buffer: &mut Vec<u8>, entries: &[Entry]) {
     buffer.extend((entries.len() as u64).to_le_bytes());
-    for entry in entries {
+    let mut first_names = HashMap::new();
+    for (position, entry) in entries.iter().enumerate() {
+        let first_name = match entry.link_group {
+            0 => position,
+            group => *first_names.entry(group).or_insert(position),
+        };
+        buffer.extend((first_name as u64).to_le_bytes());
         append_field(buffer, &entry.raw_path);
         buffer.extend(entry.kind.to_le_bytes());
         buffer.extend(entry.mode.to_le_bytes());

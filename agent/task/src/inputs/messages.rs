@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use super::files::State;
 use super::patterns::OPTIONAL_PREFIX;
+use super::state::State;
 use crate::mask::Masker;
 use crate::pod::PodPlan;
 

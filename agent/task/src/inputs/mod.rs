@@ -1,7 +1,9 @@
 //! Runs or skips a task that declares its inputs with the annotation `tenon.dev/inputs`.
 //!
-//! [`before_steps`] hashes the inputs. If a cached result has the same digest and images, and fits
-//! the earlier outputs in the workspaces, its changes are applied and no container starts.
+//! [`before_steps`] lists the inputs, and reads those that the index does not know. If a cached result
+//! has the same digest and images, and fits the earlier outputs, its changes are applied and no
+//! container starts.
+//!
 //! Otherwise, the containers mount a view of each workspace that contains only the inputs and these
 //! outputs. [`after_steps`] applies the changes in the views to the real workspaces, and saves them
 //! for the cache.
@@ -13,24 +15,29 @@
 mod access;
 mod apply;
 mod conflicts;
+mod contents;
 mod files;
 mod full_run;
+mod indexes;
 mod links;
-mod listing;
+pub(crate) mod listing;
+pub(crate) mod lookup;
 mod messages;
-mod node;
+pub(crate) mod node;
 mod outputs;
-mod owners;
+pub(crate) mod owners;
 mod patterns;
 mod removals;
-mod result;
+pub(crate) mod result;
 mod reuse;
-mod scan;
+pub(crate) mod scan;
+pub(crate) mod source;
+pub(crate) mod state;
 #[cfg(test)]
 mod tests;
 mod times;
 mod view;
-mod workspace;
+pub(crate) mod workspace;
 mod write_back;
 
 use std::io;
@@ -43,11 +50,15 @@ use tenon_proto::agent::v1::{
     SavedArtifact, TaskInvocation, Tested, report,
 };
 use tenon_tekton::pod::Pod;
+use tenon_views::Pool;
 
-use self::files::{Download, InputFiles, State};
+use self::files::InputFiles;
+pub use self::indexes::DirectoryIndex;
+use self::lookup::{Fit, Lookup};
 use self::messages::sanitize;
 use self::owners::Owners;
 use self::result::Effects;
+use self::state::State;
 pub use self::view::View;
 use self::workspace::Workspace;
 use self::write_back::{apply_changes, find_changes, not_applied};
@@ -79,16 +90,17 @@ impl Worker {
         // The changes of a stopped task are applied too.
         let cancel = if has_started { &attempt.cancel.unwanted } else { &attempt.cancel.stop };
         let purpose = if has_started { Purpose::OptionalSave } else { Purpose::RestoreCache };
-        Worker(Arc::new(Mutex::new(InputFiles {
+        let lookup = Lookup {
             state,
-            dir: inputs_dir(&attempt.dir),
+            sources: Vec::new(),
             data_dir: attempt.options.data_dir.clone(),
-            key: attempt.key.clone(),
             cluster_store: attempt.sink.chunk_store(&Patience::new(purpose, attempt.cancel)),
             artifacts: plan.artifacts.clone(),
             owners: Owners::detect(containers.id_mapping(plan)),
             cancel: cancel.clone(),
-        })))
+        };
+        let (dir, key) = (inputs_dir(&attempt.dir), attempt.key.clone());
+        Worker(Arc::new(Mutex::new(InputFiles { lookup, dir, key, contents: Vec::new() })))
     }
 
     async fn run<T: Send + 'static>(
@@ -109,13 +121,21 @@ fn inputs_dir(dir: &PodDir) -> PathBuf {
     dir.root().join(INPUTS_DIR)
 }
 
-/// Removes the views of an attempt that has ended. They can have so many files that this must not
-/// block the thread of other attempts. The backend reports errors when it removes the rest.
+/// Returns the views of an attempt that has ended to the pool. They can have so many files that this
+/// must not block the thread of other attempts. The backend reports errors when it removes the rest.
 pub async fn remove_views(dir: &PodDir) {
-    let dir = inputs_dir(dir);
-    if ConfinedDir::open(&dir).is_ok() {
-        let _ = remove_tree_async(&dir).await;
+    let Some(data_dir) = dir.root().ancestors().nth(2) else { return };
+    let _ = release_views(crate::views::pool(data_dir), inputs_dir(dir)).await;
+}
+
+async fn release_views(pool: Pool, dir: PathBuf) -> io::Result<()> {
+    if ConfinedDir::open(&dir).is_err() {
+        return Ok(());
     }
+    let views = dir.clone();
+    // A view that cannot return to the pool may still be removable.
+    let _ = tokio::task::spawn_blocking(move || pool.release_below(&views)).await;
+    remove_tree_async(&dir).await
 }
 
 /// Applies a cached result and fails with [`Failure::Known`], or makes the containers of the plan
@@ -135,25 +155,10 @@ pub async fn before_steps<C: Containers>(
     } else if containers.visible_files() == VisibleFiles::Copies {
         Err(io::Error::other("the Docker daemon cannot access the files of the agent").into())
     } else {
-        workspaces = workspace::find_workspaces(request, task, pod, plan);
-        for workspace in &mut workspaces {
-            workspace.is_discarded = workspace.directory().starts_with(attempt.dir.root());
-            workspace.has_user_data &= !workspace.is_discarded;
-            workspace.outlives_runs &= !workspace.is_discarded;
-        }
-        let state = State {
-            workspaces: workspaces.clone(),
-            miss: String::new(),
-            save: request.save,
-            local_directory: request.local_directory.clone(),
-            has_breakpoints: pod.breakpoints.is_some(),
-            task: request.task.clone(),
-            patterns: request.patterns.clone(),
-            candidates: request.candidates.clone(),
-        };
+        let state = State::new(request, task, pod, plan, attempt.dir.root());
+        workspaces.clone_from(&state.workspaces);
         let worker = Worker::new(containers, plan, state, false);
-        let replaced = find_replaced_paths(task, pod, plan);
-        prepare(containers, request, replaced, &worker, plan).await
+        prepare(containers, request, pod, &worker, plan).await
     };
     match prepared {
         Err(Failure::Files(_)) if attempt.cancel.stop.is_cancelled() => Err(Failure::Stopped),
@@ -164,29 +169,11 @@ pub async fn before_steps<C: Containers>(
             attempt.sink.set_inputs_use(InputsUse { problem, ..InputsUse::default() });
             // Incomplete views could fill the disk that the steps need.
             let dir = inputs_dir(&attempt.dir);
-            remove_tree_async(&dir).await?;
+            release_views(attempt.options.views.pool(), dir.clone()).await?;
             Ok(full_run::begin(&dir, &request.task, &workspaces)?)
         }
         prepared => prepared,
     }
-}
-
-/// Returns patterns for the files that the steps must see although they may not be inputs: those
-/// that they remove, and those that have kept a cached directory from being mounted.
-fn find_replaced_paths(task: &TaskInvocation, pod: &Pod, plan: &PodPlan) -> Vec<String> {
-    let mut patterns = Vec::new();
-    for (step, planned) in pod.steps.iter().zip(&plan.steps) {
-        let directory = planned.working_dir.as_deref().unwrap_or("/workspace");
-        patterns.extend(removals::find_removed_paths(step, directory));
-        let cached = task.directory_caches.iter().map(|cache| &cache.path);
-        patterns.extend(cached.map(|path| match &planned.working_dir {
-            Some(directory) => removals::join(directory, path),
-            None => path.clone(),
-        }));
-    }
-    patterns.sort_unstable();
-    patterns.dedup();
-    patterns
 }
 
 /// Fails with [`Failure::Files`] only if neither the workspaces nor the plan were changed, so that
@@ -194,51 +181,47 @@ fn find_replaced_paths(task: &TaskInvocation, pod: &Pod, plan: &PodPlan) -> Vec<
 async fn prepare<C: Containers>(
     containers: &C,
     request: &InputsRequest,
-    replaced: Vec<String>,
+    pod: &Pod,
     worker: &Worker,
     plan: &mut PodPlan,
 ) -> Result<(), Failure> {
-    let Attempt { id, sink, .. } = containers.attempt();
-    // The files of an earlier attempt in a claim can come from another agent.
+    let Attempt { id, sink, options, .. } = containers.attempt();
+    // A retry sees the files of the earlier attempts, which can have run on another agent. An attempt
+    // that was only placed again has left none.
     let is_claim = |workspace: &Workspace| !workspace.has_user_data && !workspace.is_discarded;
-    if (id.attempt > 1 || id.placement > 1)
-        && worker.with(|files| files.state.workspaces.iter().any(is_claim))
-    {
+    if id.attempt > 1 && worker.with(|files| files.lookup.state.workspaces.iter().any(is_claim)) {
         return Err(io::Error::other("an earlier attempt may have changed the workspace").into());
     }
     sink.progress("reading the inputs", 0, 0);
-    let select = move |files: &mut InputFiles| {
-        let matched = files.select()?;
-        files.check_selection(&matched)?;
-        files.select_outputs(&replaced)
+    let select = |files: &mut InputFiles| {
+        files.load_indexes();
+        files.lookup.select().map(|()| files.lookup.state.inputs_digest())
     };
-    worker.run(select).await?;
-    let mut miss = None;
-    if !request.candidates.is_empty() {
-        let digest = worker.run(|files| files.hash().map(|()| files.state.inputs_digest())).await?;
-        miss = use_cached_result(containers, request, &digest, worker, plan).await?;
-    }
+    let digest = worker.run(select).await?;
+    let miss = use_cached_result(containers, request, &digest, worker, plan).await?;
     sink.progress("copying the inputs", 0, 0);
     let newest = request.candidates.first().cloned();
+    let allows_overlay = options.views.allows_overlay(pod).await;
     let explain = move |files: &mut InputFiles| {
-        files.create_views()?;
+        files.store_indexes();
+        files.create_views(allows_overlay)?;
         let unknown = |_| "the inputs have changed".to_owned();
-        Ok(miss.or_else(|| Some(files.explain_miss(&newest?).unwrap_or_else(unknown))))
+        Ok(miss.or_else(|| Some(files.lookup.explain_miss(&newest?).unwrap_or_else(unknown))))
     };
     let miss = sanitize(plan, &worker.run(explain).await?.unwrap_or_default());
     let mut redirected = plan.clone();
     worker.with(|files| {
-        files.state.miss = miss;
+        files.lookup.state.miss = miss;
         redirect_plan(files, &mut redirected)
     })?;
-    worker.run(|files| files.store_state()).await?;
+    worker.run(|files| files.lookup.state.store(&files.dir)).await?;
     *plan = redirected;
     sink.progress("", 0, 0);
     Ok(())
 }
 
 fn redirect_plan(files: &InputFiles, plan: &mut PodPlan) -> io::Result<()> {
-    for (index, workspace) in files.state.workspaces.iter().enumerate() {
+    for (index, workspace) in files.lookup.state.workspaces.iter().enumerate() {
         let view = files.view(index).files();
         for container in plan.steps.iter_mut().chain(&mut plan.sidecars) {
             workspace.redirect(container, &view)?;
@@ -289,8 +272,8 @@ async fn use_cached_result<C: Containers>(
         attempt.sink.progress("restoring the cached result", 0, 0);
         let wanted = candidate.clone();
         let effects = match worker.run(move |files| files.download(&wanted)).await {
-            Ok(Download::Usable(effects)) => Arc::new(*effects),
-            Ok(Download::Mismatch(path)) => {
+            Ok(Fit::Usable(effects)) => Arc::new(*effects),
+            Ok(Fit::Mismatch(path)) => {
                 miss.get_or_insert(format!("the earlier output {} differs", path.display()));
                 continue;
             }
@@ -305,26 +288,31 @@ async fn use_cached_result<C: Containers>(
         // The reports in the workspace can be those of another run.
         plan.test_reports.clear();
         plan.artifacts.clear();
-        let (wanted, changes) = (candidate.clone(), effects.clone());
-        let write = move |files: &mut InputFiles| files.apply_cached(&wanted, &changes);
+        let changes = effects.clone();
+        let write = move |files: &mut InputFiles| files.apply_cached(&changes);
         apply_changes(containers, worker, plan, &effects, write).await?;
-        if let Some(tested) = effects.tested.clone() {
-            attempt.sink.report(now_ms(), report::What::Tested(tested), None).await;
-        }
-        if !effects.artifacts.is_empty() {
-            let saved = ArtifactsSaved { artifacts: effects.artifacts.clone(), duration_ms: None };
-            attempt.sink.report(now_ms(), report::What::ArtifactsSaved(saved), None).await;
-        }
-        let (digest, used_key) = (candidate.digest.clone(), candidate.key.clone());
-        attempt.sink.set_inputs_use(InputsUse { digest, used_key, ..InputsUse::default() });
+        report_hit(attempt, candidate, &effects).await;
         return Err(Failure::Known);
     }
     Ok(miss)
 }
 
+/// Sends the reports of a cached result, and names it as the outcome of the attempt.
+pub(crate) async fn report_hit(attempt: &Attempt<'_>, candidate: &CachedInputs, effects: &Effects) {
+    if let Some(tested) = effects.tested.clone() {
+        attempt.sink.report(now_ms(), report::What::Tested(tested), None).await;
+    }
+    if !effects.artifacts.is_empty() {
+        let saved = ArtifactsSaved { artifacts: effects.artifacts.clone(), duration_ms: None };
+        attempt.sink.report(now_ms(), report::What::ArtifactsSaved(saved), None).await;
+    }
+    let (digest, used_key) = (candidate.digest.clone(), candidate.key.clone());
+    attempt.sink.set_inputs_use(InputsUse { digest, used_key, ..InputsUse::default() });
+}
+
 /// Returns the name of an image that differs from the one that has produced a result. `ids` contains
 /// the image ID of each container.
-fn find_changed_image(
+pub(crate) fn find_changed_image(
     plan: &PodPlan,
     ids: &[ImageIdentity],
     candidate: &CachedInputs,
@@ -398,15 +386,19 @@ async fn apply_and_save<C: Containers>(
     let worker = Worker::new(containers, plan, state, true);
     let workspaces = find_changes(containers, &worker).await;
     let workspaces = workspaces.map_err(|error| not_applied(plan, &error))?;
-    let problem = worker.with(|it| find_problem(attempt, &it.state, is_successful, &reports));
-    let must_save = problem.is_none() && worker.with(|files| files.state.save);
+    let problem =
+        worker.with(|it| find_problem(attempt, &it.lookup.state, is_successful, &reports));
+    let must_save = problem.is_none() && worker.with(|files| files.lookup.state.save);
     inputs_use.problem = problem.unwrap_or_default();
     let Reports { tested, artifacts } = reports;
     let effects = Arc::new(Effects { workspaces, tested, artifacts });
     let changes = effects.clone();
-    let write = move |files: &mut InputFiles| files.apply_views(&changes);
+    let write = move |files: &mut InputFiles| {
+        files.load_indexes();
+        files.apply_views(&changes)
+    };
     apply_changes(containers, &worker, plan, &effects, write).await?;
-    worker.with(|files| files.remove_state())?;
+    worker.with(|files| State::remove(&files.dir))?;
     if must_save {
         attempt.sink.progress("saving the result for the cache", 0, 0);
         match worker.run(move |files| files.save(&effects)).await {

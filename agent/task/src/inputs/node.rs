@@ -1,22 +1,21 @@
 //! File operations for directories that steps control. None of them follows a symbolic link.
 
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsStr;
 use std::fs::{File, Metadata};
 use std::io::{self, ErrorKind};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Component, Path, PathBuf};
-use std::time::UNIX_EPOCH;
 
 use rustix::fs::{self, AtFlags, Gid, Mode, OFlags, Timespec, Timestamps, Uid};
 use rustix::io::Errno;
-use tenon_blobs::ChunkId;
+use tenon_blobs::{FileState, SnapshotIndex, hash_file};
 use tenon_confined::{ConfinedDir, descriptor_path};
 use tenon_entrypoint::lent::GROUP;
 
-use super::access::{Delegate, read_delegate, write_delegate};
-use super::listing::{Entry, Kind};
+use super::access::{Delegate, apply_delegate, read_access_list, write_delegate};
+use super::listing::{Entry, Kind, to_nanoseconds};
 use crate::directories::user;
 
 const NANOS_PER_SECOND: i64 = 1_000_000_000;
@@ -49,22 +48,17 @@ impl Node {
         Ok(Node { metadata: handle.metadata()?, handle })
     }
 
-    /// Converts the result of opening an entry. Returns `None` if the entry does not exist.
-    pub fn if_found(opened: io::Result<tenon_confined::Entry>) -> io::Result<Option<Node>> {
-        match opened {
-            Ok(entry) => Ok(Some(Node { metadata: entry.metadata.clone(), handle: entry.into() })),
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(error),
-        }
-    }
-
     pub fn directory(&self) -> io::Result<ConfinedDir> {
         ConfinedDir::from_handle(self)
     }
 
-    /// Opens an entry of this directory. Returns `None` if it does not exist.
+    /// Opens an entry of this directory, or returns `None`. `name` must be a file name of a [`Path`].
     pub fn child(&self, name: &OsStr) -> io::Result<Option<Node>> {
-        Node::if_found(self.directory()?.entry(name))
+        let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        match fs::openat(self, name, flags, Mode::empty()) {
+            Err(Errno::NOENT) => Ok(None),
+            opened => Node::new(opened?.into()).map(Some),
+        }
     }
 
     /// Opens an entry below this directory. Returns `None` if it does not exist, or if one of its
@@ -85,14 +79,6 @@ impl Node {
         found.map_or_else(|| Node::of(self), Ok).map(Some)
     }
 
-    /// Returns the names in this directory in ascending order, but at most `limit` of them.
-    pub fn names(&self, limit: usize) -> io::Result<Vec<OsString>> {
-        let entries = self.directory()?.entries()?.take(limit);
-        let mut names: Vec<OsString> = entries.map(|(name, _)| name).collect();
-        names.sort_unstable();
-        Ok(names)
-    }
-
     /// Opens a regular file for reading.
     pub fn read(&self) -> io::Result<File> {
         if !self.metadata.is_file() {
@@ -102,9 +88,26 @@ impl Node {
         Ok(fs::open(descriptor_path(self), flags, Mode::empty())?.into())
     }
 
-    /// Returns the hash of a regular file.
-    pub fn hash(&self) -> io::Result<Vec<u8>> {
-        Ok(ChunkId::of_stream(self.read()?)?.0.to_vec())
+    /// Returns the state of this entry. A file is only read if it can be equal to one of `expected`,
+    /// and the index of the workspace does not know it.
+    pub fn read_state(
+        &self,
+        path: &Path,
+        expected: &[Option<&Entry>],
+        index: &SnapshotIndex,
+    ) -> io::Result<Entry> {
+        let mut state = self.describe(path)?;
+        let may_be_equal = |other: &&Entry| other.is_file() && other.size == state.size;
+        if state.is_file() && expected.iter().flatten().any(may_be_equal) {
+            let read =
+                || hash_file(path.file_name().unwrap_or_default(), &self.read()?, state.size);
+            let known = index.hash(path, &FileState::from(&self.metadata));
+            state.content = match known.map_or_else(read, Ok) {
+                Err(error) if error.kind() == ErrorKind::PermissionDenied => Vec::new(),
+                hash => hash?.0.to_vec(),
+            };
+        }
+        Ok(state)
     }
 
     /// Returns the state of this entry, without reading the content of a file.
@@ -127,37 +130,29 @@ impl Node {
             entry.size = metadata.len();
         } else if metadata.is_dir() {
             entry.set_kind(Kind::Directory);
-            let created =
-                metadata.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
-            entry.created_ns = created.map_or(0, |time| time.as_nanos() as u64);
         } else {
             return Ok(entry);
         }
         entry.mode = metadata.mode() & 0o7777;
-        if let Some((delegate, mode)) = self.delegate() {
-            entry.mode = mode;
-            if let Delegate::User(uid) = delegate
-                && user() != 0
-            {
-                entry.uid = uid;
-            }
+        if let Some(list) = self.access_list() {
+            apply_delegate(&mut entry, &list);
         }
         Ok(entry)
     }
 
-    fn delegate(&self) -> Option<(Delegate, u32)> {
-        let mode = self.metadata.mode() & 0o7777;
+    fn access_list(&self) -> Option<Vec<u8>> {
+        let mode = self.metadata.mode();
         // With a delegate, the group appears to have all permissions of the owner.
         let is_possible = (mode << 3) & mode & 0o700 == mode & 0o700;
-        is_possible.then(|| read_delegate(&descriptor_path(self), mode))?
+        is_possible.then(|| read_access_list(&descriptor_path(self)))?
     }
 
     /// Returns how new files in this directory of the user must be shared, so that later steps can
     /// write to them.
     pub fn sharing_of_lent_directory(&self) -> Sharing {
-        match self.delegate() {
+        match self.access_list().and_then(|list| apply_delegate(&mut Entry::default(), &list)) {
             // In a user namespace, the group has a higher ID on the machine.
-            Some((Delegate::Group(gid), _)) if gid >= GROUP => Sharing::Group(gid),
+            Some(Delegate::Group(gid)) if gid >= GROUP => Sharing::Group(gid),
             _ => Sharing::Nobody,
         }
     }
@@ -178,7 +173,12 @@ impl Node {
         if self.metadata.is_symlink() {
             return Ok(());
         }
-        Ok(fs::chmod(descriptor_path(self), Mode::from_raw_mode(mode & 0o7777))?)
+        let mode = Mode::from_raw_mode(mode & 0o7777);
+        match fs::fchmod(self, mode) {
+            // The handle only refers to a path.
+            Err(Errno::BADF) => Ok(fs::chmod(descriptor_path(self), mode)?),
+            changed => Ok(changed?),
+        }
     }
 
     /// Sets the owner as far as the agent may, and the permissions. Fails if a file has replaced the
@@ -225,30 +225,49 @@ impl Node {
     }
 
     /// Creates a file in this directory that only the agent can access.
-    pub fn create_file(&self, name: &OsStr) -> io::Result<File> {
-        self.directory()?.create_new(name, 0o600)
+    fn create_file(&self, name: &OsStr) -> io::Result<File> {
+        let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
+        Ok(fs::openat(self, name, flags, Mode::RUSR | Mode::WUSR)?.into())
     }
 
-    /// Creates a file or a link in this directory. `content` opens the content of a file, which is
-    /// copied with a reflink if the file system supports this.
+    /// Creates a file or a link in this directory. `fill` writes the content of a file.
     pub fn create(
         &self,
         name: &OsStr,
         entry: &Entry,
         sharing: Sharing,
-        content: impl FnOnce() -> io::Result<File>,
-    ) -> io::Result<()> {
+        fill: impl FnOnce(&File) -> io::Result<()>,
+    ) -> io::Result<Node> {
         let created = if entry.is_file() {
-            let mut source = content()?;
-            let mut file = self.create_file(name)?;
-            io::copy(&mut source, &mut file)?;
+            let file = self.create_file(name)?;
+            fill(&file)?;
             Node::new(file)?
         } else {
             fs::symlinkat(OsStr::from_bytes(&entry.content), self, name)?;
             self.child(name)?.filter(|it| it.metadata.is_symlink()).ok_or(ErrorKind::NotFound)?
         };
         created.set_access(entry, sharing)?;
-        self.set_time_of(name, entry.modified_ns)
+        self.set_time_of(name, entry.modified_ns)?;
+        Ok(created)
+    }
+
+    /// Gives a file another name in this directory.
+    pub fn link(&self, original: &Node, name: &OsStr) -> io::Result<()> {
+        Ok(fs::linkat(fs::CWD, descriptor_path(original), self, name, AtFlags::SYMLINK_FOLLOW)?)
+    }
+
+    /// Returns the state of a file that [`Node::create`] has made from `entry`, if every later write
+    /// gives it another state. This needs no waiting, because a write also moves the modification
+    /// time, which lies before the current tick of the clock.
+    pub fn state_for_index(&self, entry: &Entry) -> Option<FileState> {
+        let state = FileState::from(&self.handle.metadata().ok()?);
+        let modified_ns = to_nanoseconds(state.mtime);
+        let is_intact = (state.size, modified_ns) == (entry.size, entry.modified_ns);
+        // An index must contain the extended attributes too.
+        let mut names = [0_u8; 32];
+        let length = fs::flistxattr(self, &mut names[..]).ok()?;
+        let is_plain = matches!(&names[..length], b"" | b"security.selinux\0");
+        (is_intact && is_plain && state.mtime < state.ctime).then_some(state)
     }
 }
 
@@ -278,7 +297,7 @@ impl Tree {
     /// such directory.
     pub fn parent_of<'p>(&mut self, path: &'p Path) -> io::Result<Option<(&Node, &'p OsStr)>> {
         let (parent, name) = path.parent().zip(path.file_name()).ok_or(ErrorKind::InvalidInput)?;
-        if self.latest.as_ref().is_none_or(|(latest, _)| latest != parent) {
+        if self.latest.as_ref().is_none_or(|(latest, _)| latest.as_os_str() != parent.as_os_str()) {
             let found = self.root.find(parent)?.filter(|found| found.metadata.is_dir());
             self.latest = found.map(|found| (parent.to_owned(), found));
         }

@@ -4,7 +4,7 @@
 //! that they could not see. The view therefore contains the files that the task has written before.
 //! The agent finds them with a list of paths. A needless path in this list can only cause a cache miss.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::HashSet;
 use std::fs::File;
 use std::io::{self, Read as _};
 use std::os::unix::ffi::OsStrExt as _;
@@ -13,12 +13,12 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use rustix::fs::{Mode, OFlags};
-use tenon_blobs::ChunkId;
+use tenon_blobs::{ChunkId, compare_paths};
 use tokio_util::sync::CancellationToken;
 
-use super::listing::{Entry, Kind, append_field};
-use super::node::at;
-use super::scan::{INPUT_LIMITS, check_cancelled};
+use super::listing::{Entry, append_field};
+use super::scan::INPUT_LIMITS;
+use super::source::Source;
 use super::workspace::{Workspace, as_path};
 use crate::directories::{entries, make_dir, remove_tree};
 
@@ -33,35 +33,33 @@ const MAX_LISTS: usize = 2_000;
 /// The maximum total size of the lists in bytes.
 const MAX_TOTAL_BYTES: u64 = 256 << 20;
 
-/// Adds the entries at these paths and their parents to [`Workspace::outputs`], if they exist and
-/// are not inputs. Does not read the content of files.
-pub fn add_outputs(
-    workspace: &mut Workspace,
-    mut paths: Vec<PathBuf>,
+/// Returns the entries at those paths that the view does not have yet, and their directories.
+pub fn find_outputs<'a>(
+    workspace: &Workspace,
+    source: &mut Source,
+    paths: impl Iterator<Item = &'a Path>,
     cancel: &CancellationToken,
-) -> io::Result<()> {
-    paths.sort_unstable();
-    let known: HashSet<&Path> = workspace.visible().map(Entry::path).collect();
-    let (mut tree, mut found) = (workspace.open()?, BTreeMap::new());
-    for path in &paths {
-        check_cancelled(cancel)?;
-        for path in path.ancestors().filter(|path| !path.as_os_str().is_empty()) {
-            if known.contains(path) || found.contains_key(path) {
+) -> io::Result<Vec<Entry>> {
+    let mut wanted = HashSet::new();
+    for path in paths.filter(|path| workspace.find(path).is_none()) {
+        for path in path.ancestors() {
+            if !wanted.insert(path.as_os_str()) {
                 break;
             }
-            let Some(node) = tree.find(path).map_err(at(path))? else { break };
-            let entry = node.describe(path).map_err(at(path))?;
-            if entry.kind() == Kind::Special {
-                break;
-            }
-            found.insert(path, entry);
         }
     }
-    let all = || workspace.visible().chain(found.values());
-    let bytes = all().fold(0, |bytes: u64, entry| bytes.saturating_add(entry.size));
-    INPUT_LIMITS.check(all().count(), bytes)?;
-    workspace.outputs.extend(found.into_values());
-    workspace.outputs.sort_by(|a, b| a.path().cmp(b.path()));
+    if wanted.is_empty() {
+        return Ok(Vec::new());
+    }
+    source.find_all(workspace, |path| wanted.contains(path.as_os_str()), cancel)
+}
+
+/// Adds entries to [`Workspace::outputs`], unless the view already has their paths.
+pub fn add_outputs(workspace: &mut Workspace, mut found: Vec<Entry>) -> io::Result<()> {
+    found.retain(|entry| workspace.find(entry.path()).is_none());
+    INPUT_LIMITS.check(workspace.visible().chain(&found).map(|entry| entry.size))?;
+    workspace.outputs.append(&mut found);
+    workspace.outputs.sort_by(|one, other| compare_paths(one.path(), other.path()));
     Ok(())
 }
 
@@ -94,6 +92,10 @@ impl OutputList {
         make_dir(&self.dir, 0o700)?;
         let file = self.open(OFlags::RDWR | OFlags::CREATE)?;
         let old = read_all(&file)?;
+        let listed: HashSet<&[u8]> = old.split(|byte| *byte == 0).collect();
+        if paths.iter().all(|path| listed.contains(path.as_os_str().as_bytes())) {
+            return file.set_modified(SystemTime::now());
+        }
         let (mut added, mut bytes) = (HashSet::new(), Vec::new());
         for path in paths.iter().copied().chain(split_paths(&old)) {
             if bytes.len() + path.as_os_str().len() < MAX_LIST_BYTES && added.insert(path) {

@@ -4,10 +4,11 @@
 //! match a path or its parents, the last one decides. A name with brackets, such as `[slug]`, matches
 //! both as a class of characters and literally.
 
-use std::cell::RefCell;
 use std::io;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use tenon_blobs::{Globs, SearchCost, TooManyPatterns};
 
@@ -28,7 +29,9 @@ pub struct Selection<'a> {
     /// The position in `rules` for each glob of `parents`.
     parent_rules: Vec<usize>,
     workspace: &'a Workspace,
-    cost: RefCell<SearchCost>,
+    cost: Mutex<SearchCost>,
+    /// Whether each pattern of the task has matched a path.
+    matched: Vec<AtomicBool>,
 }
 
 struct Rule {
@@ -67,26 +70,35 @@ impl<'a> Selection<'a> {
             }
         }
         let (globs, parents) = (Globs::new(globs)?, Globs::new(parents)?);
-        Ok(Selection { globs, rules, parents, parent_rules, workspace, cost: RefCell::default() })
+        let (cost, matched) = (Mutex::default(), patterns.iter().map(|_| false.into()).collect());
+        Ok(Selection { globs, rules, parents, parent_rules, workspace, cost, matched })
+    }
+
+    /// Returns for each pattern whether it has matched a path so far.
+    pub fn matched(&self) -> impl Iterator<Item = bool> {
+        self.matched.iter().map(|flag| flag.load(Ordering::Relaxed))
+    }
+
+    fn cost(&self) -> MutexGuard<'_, SearchCost> {
+        self.cost.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Fails if the patterns have taken too much work so far.
     pub fn check_cost(&self) -> io::Result<()> {
-        self.cost.borrow().check().map_err(io::Error::other)
+        self.cost().check().map_err(io::Error::other)
     }
 
     fn matching(&self, globs: &Globs, path: &Path) -> Vec<usize> {
-        globs.matching(path.as_os_str().as_bytes(), &mut self.cost.borrow_mut())
+        globs.matching(path.as_os_str().as_bytes(), &mut self.cost())
     }
 
-    /// Returns the decision for a path, given that of its parent. Sets the element of `matched` for
-    /// each pattern that matches the path.
-    pub fn decide(&self, path: &Path, parent: Decision, matched: &mut [bool]) -> Decision {
+    /// Returns the decision for a path, given that of its parent.
+    pub fn decide(&self, path: &Path, parent: Decision) -> Decision {
         let mut decision = parent;
         for position in self.matching(&self.globs, path) {
             decision = decision.max(Decision(Some(position)));
-            if let Some(flag) = self.rules[position].pattern.and_then(|at| matched.get_mut(at)) {
-                *flag = true;
+            if let Some(pattern) = self.rules[position].pattern {
+                self.matched[pattern].store(true, Ordering::Relaxed);
             }
         }
         decision
@@ -102,7 +114,7 @@ impl<'a> Selection<'a> {
         let mut decision = Decision::default();
         for path in path.ancestors().filter(|it| !it.as_os_str().is_empty()) {
             self.check_cost()?;
-            decision = self.decide(path, decision, &mut []);
+            decision = self.decide(path, decision);
         }
         Ok(self.includes(path, decision))
     }

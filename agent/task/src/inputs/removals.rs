@@ -5,16 +5,37 @@
 
 use std::path::Path;
 
+use tenon_proto::agent::v1::TaskInvocation;
+use tenon_tekton::pod::Pod;
 use tenon_tekton::v1::Step;
 
+use crate::pod::PodPlan;
 use crate::pod::paths::clean;
 
 /// The maximum number of patterns for one step.
 const MAX_PATTERNS: usize = 64;
 
+/// Returns patterns for the files that the steps must see although they may not be inputs: those
+/// that they remove, and those that have kept a cached directory from being mounted.
+pub fn find_replaced_paths(task: &TaskInvocation, pod: &Pod, plan: &PodPlan) -> Vec<String> {
+    let mut patterns = Vec::new();
+    for (step, planned) in pod.steps.iter().zip(&plan.steps) {
+        let directory = planned.working_dir.as_deref().unwrap_or("/workspace");
+        patterns.extend(find_removed_paths(step, directory));
+        let cached = task.directory_caches.iter().map(|cache| &cache.path);
+        patterns.extend(cached.map(|path| match &planned.working_dir {
+            Some(directory) => join(directory, path),
+            None => path.clone(),
+        }));
+    }
+    patterns.sort_unstable();
+    patterns.dedup();
+    patterns
+}
+
 /// Returns patterns for the arguments of `rm` that contain no variables. `directory` is the step's
 /// working directory.
-pub fn find_removed_paths(step: &Step, directory: &str) -> Vec<String> {
+fn find_removed_paths(step: &Step, directory: &str) -> Vec<String> {
     let arguments: Vec<&str> = step.command.iter().chain(&step.args).map(String::as_str).collect();
     let text = format!("{}\n{}", step.script, arguments.join(" ")).replace("\\\n", " ");
     // A `cd` can be in a subshell or a branch, so the working directory remains a possibility.
@@ -48,7 +69,7 @@ pub fn find_removed_paths(step: &Step, directory: &str) -> Vec<String> {
 }
 
 /// Returns the absolute path for a path in a container.
-pub fn join(directory: &str, path: &str) -> String {
+fn join(directory: &str, path: &str) -> String {
     clean(&Path::new(directory).join(path).to_string_lossy())
 }
 

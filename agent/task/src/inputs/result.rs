@@ -5,23 +5,19 @@
 //! belong to the result too, so that they are kept as long as it is.
 
 use std::collections::{HashMap, HashSet};
-use std::fs::File;
 use std::io::{self, ErrorKind, Read as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use prost::Message;
-use tenon_blobs::{
-    ChunkStore, ContentReader, Filter, Options, SnapshotFile, SnapshotFiles, SnapshotId,
-};
+use tenon_blobs::{ChunkStore, ContentReader, Filter, Options, SnapshotFile, SnapshotId};
 use tenon_confined::ConfinedDir;
 use tenon_proto::agent::v1::{CachedInputs, InputsSnapshot, SavedArtifact, Tested};
 
 use super::listing::{Change, Entry};
-use super::node::{Node, at};
 use super::view::View;
 use super::workspace::Workspace;
-use crate::directories::{make_dir, remove_tree};
+use crate::directories::make_dir;
 
 /// The maximum number of changed paths in a cached result.
 const MAX_CHANGES: usize = 150_000;
@@ -61,6 +57,11 @@ impl Changes {
         let created = self.changes.iter().filter(|change| change.before.is_none());
         created.filter_map(|change| change.after.as_ref()).chain(&self.earlier_outputs)
     }
+
+    /// Returns the paths of the outputs that are not directories.
+    pub fn output_files(&self) -> impl Iterator<Item = &Path> {
+        self.outputs().filter(|entry| !entry.is_directory()).map(Entry::path)
+    }
 }
 
 /// The inputs from which a result was produced. They are only needed to explain a miss.
@@ -77,7 +78,7 @@ pub fn save(
     store: &dyn ChunkStore,
     dir: &Path,
     workspaces: &[Workspace],
-    effects: &Effects,
+    mut effects: Effects,
 ) -> io::Result<HashMap<String, InputsSnapshot>> {
     let all_changes = effects.workspaces.iter().flat_map(|it| &it.changes);
     let bytes: u64 = all_changes.clone().filter_map(Change::file).map(|file| file.size).sum();
@@ -98,7 +99,12 @@ pub fn save(
     }
     let only_inputs =
         |it: &Workspace| Workspace { inputs: it.inputs.clone(), ..Workspace::default() };
-    let inputs = Inputs { workspaces: workspaces.iter().map(only_inputs).collect() };
+    let mut inputs = Inputs { workspaces: workspaces.iter().map(only_inputs).collect() };
+    inputs.workspaces.iter_mut().flat_map(|it| &mut it.inputs).for_each(Entry::forget_inode);
+    for Changes { changes, earlier_outputs } in &mut effects.workspaces {
+        let changed = changes.iter_mut().flat_map(|it| it.before.iter_mut().chain(&mut it.after));
+        changed.chain(earlier_outputs).for_each(Entry::forget_inode);
+    }
     let description = dir.join(DESCRIPTION);
     make_dir(&description, 0o700)?;
     let files = ConfinedDir::open(&description)?;
@@ -119,7 +125,8 @@ fn save_directory(
     Ok(InputsSnapshot { id: saved.id.to_string(), bytes: saved.bytes })
 }
 
-fn changes_name(workspace: usize) -> String {
+/// Returns the name of the snapshot with the new and changed files of a workspace.
+pub fn changes_name(workspace: usize) -> String {
     format!("changes-{workspace}")
 }
 
@@ -144,37 +151,7 @@ impl CachedResult {
         Ok(inputs.workspaces.into_iter().map(|workspace| workspace.inputs).collect())
     }
 
-    /// Writes files of the workspace with this index to a directory of the agent, and checks their
-    /// hashes. [`open_download`] opens them.
-    pub fn download(&self, workspace: usize, files: &[&Entry], dir: &Path) -> io::Result<()> {
-        if files.is_empty() {
-            return Ok(());
-        }
-        let id = self.snapshot(&changes_name(workspace))?;
-        let stored = SnapshotFiles::open(id, &*self.store).map_err(io::Error::other)?;
-        let mut reader = ContentReader::new(&*self.store);
-        make_dir(dir, 0o700)?;
-        let directory = Node::of(ConfinedDir::open(dir)?)?;
-        let is_wrong = |entry: &Entry| at(entry.path())(ErrorKind::InvalidData.into());
-        for entry in files {
-            let file = stored.find(entry.path()).filter(|file| file.size == entry.size);
-            let file = file.ok_or_else(|| is_wrong(entry))?;
-            let name = download_name(entry)?;
-            let mut copy = match directory.create_file(name.as_ref()) {
-                // Another file has the same content.
-                Err(error) if error.kind() == ErrorKind::AlreadyExists => continue,
-                created => created?,
-            };
-            let written = io::copy(&mut reader.read(file), &mut copy).and_then(|_| {
-                let hash = directory.child(name.as_ref())?.ok_or(ErrorKind::NotFound)?.hash()?;
-                if hash == entry.content { Ok(()) } else { Err(is_wrong(entry)) }
-            });
-            written.or_else(|error| remove_tree(&dir.join(&name)).and(Err(error)))?;
-        }
-        Ok(())
-    }
-
-    fn snapshot(&self, name: &str) -> io::Result<SnapshotId> {
+    pub fn snapshot(&self, name: &str) -> io::Result<SnapshotId> {
         let id = self.snapshots.get(name).and_then(|id| id.parse().ok());
         id.ok_or_else(|| io::Error::other(format!("the result has no snapshot {name:?}")))
     }
@@ -187,14 +164,4 @@ impl CachedResult {
         ContentReader::new(&*self.store).read(&file).read_to_end(&mut bytes)?;
         T::decode(&bytes[..]).map_err(io::Error::other)
     }
-}
-
-/// Opens a file that [`CachedResult::download`] has written to `dir`.
-pub fn open_download(dir: &Path, file: &Entry) -> io::Result<File> {
-    ConfinedDir::open(dir)?.open_file(download_name(file)?)
-}
-
-fn download_name(file: &Entry) -> io::Result<String> {
-    let hash = tenon_blobs::ChunkId::from_bytes(&file.content).ok_or(ErrorKind::InvalidData)?;
-    Ok(hash.to_string())
 }

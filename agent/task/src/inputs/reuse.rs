@@ -1,11 +1,13 @@
 //! Compares the earlier outputs in a workspace with those that a cached result has started from.
 //! This module does no I/O.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::HashMap;
 use std::path::Path;
 
-use super::listing::{Change, Entry, has_same_content};
+use super::listing::{Change, Entry, by_path, has_same_content};
 use super::result::Changes;
+use super::workspace::Workspace;
+use crate::directories::user;
 
 /// A path whose state is neither the one before nor the one after the changes of a result.
 pub struct Mismatch<'a> {
@@ -14,17 +16,15 @@ pub struct Mismatch<'a> {
     pub replaced: Option<&'a Entry>,
 }
 
-fn by_path(entries: &[Entry]) -> BTreeMap<&Path, &Entry> {
-    entries.iter().map(|entry| (entry.path(), entry)).collect()
-}
-
 /// Returns the paths that prevent the use of a result. `outputs` are those in the workspace.
 pub fn find_mismatches<'a>(result: &'a Changes, outputs: &'a [Entry]) -> Vec<Mismatch<'a>> {
     let (earlier, current) = (by_path(&result.earlier_outputs), by_path(outputs));
-    let changes = result.changes.iter().map(|change| (change.path(), change.after.as_ref()));
-    let changes: BTreeMap<_, _> = changes.collect();
-    let paths: BTreeSet<&Path> = earlier.keys().chain(current.keys()).copied().collect();
-    let mismatches = paths.into_iter().filter_map(|path| {
+    let changes = result.changes.iter().map(|change| (change.raw_path(), change.after.as_ref()));
+    let changes: HashMap<_, _> = changes.collect();
+    let missing =
+        result.earlier_outputs.iter().filter(|it| !current.contains_key(&it.raw_path[..]));
+    let mismatches = outputs.iter().chain(missing).filter_map(|entry| {
+        let path = &entry.raw_path[..];
         let (before, now) = (earlier.get(path).copied(), current.get(path).copied());
         let after = changes.get(path).copied().unwrap_or(before);
         if has_same_content(now, before) || has_same_content(now, after) {
@@ -32,7 +32,7 @@ pub fn find_mismatches<'a>(result: &'a Changes, outputs: &'a [Entry]) -> Vec<Mis
         }
         let replaced =
             now.filter(|now| earlier.is_empty() && after.is_some() && !now.is_directory());
-        Some(Mismatch { path, replaced })
+        Some(Mismatch { path: entry.path(), replaced })
     });
     mismatches.collect()
 }
@@ -42,9 +42,9 @@ pub fn rebase(result: &mut Changes, outputs: &[Entry]) {
     let (earlier, current) = (by_path(&result.earlier_outputs), by_path(outputs));
     let is_directory = |entry: Option<&Entry>| entry.is_some_and(Entry::is_directory);
     let rebase_change = |change: &mut Change| {
-        let now = current.get(change.path()).copied();
+        let now = current.get(change.raw_path()).copied();
         let is_rebased = if change.before.is_some() {
-            earlier.contains_key(change.path())
+            earlier.contains_key(change.raw_path())
         } else {
             // An existing directory keeps its attributes, as with `mkdir -p`.
             !(is_directory(now) && is_directory(change.after.as_ref()))
@@ -56,4 +56,21 @@ pub fn rebase(result: &mut Changes, outputs: &[Entry]) {
         change.before.is_some() || change.after.is_some()
     };
     result.changes.retain_mut(rebase_change);
+}
+
+/// Removes the changes whose outcome the workspace already has. Their times must be final.
+pub fn drop_applied_changes(result: &mut Changes, workspace: &Workspace) {
+    // The user gets these files back after each run, and only root could give them away again.
+    let ignores_owners = workspace.is_lent && user() != 0;
+    result.changes.retain(|change| {
+        let (Some(now), Some(after)) = (workspace.find(change.path()), &change.after) else {
+            return true;
+        };
+        // An existing directory keeps its attributes, as with `mkdir -p`.
+        let is_existing = change.before.is_none() && now.is_directory() && after.is_directory();
+        let is_equal = now.is_equivalent(after)
+            && (ignores_owners || now.owner() == after.owner())
+            && (now.is_directory() || now.modified_ns == after.modified_ns);
+        !is_existing && !is_equal
+    });
 }

@@ -1,27 +1,34 @@
-//! Lists the inputs in a workspace, or all entries of a view.
+//! Converts the scans of `tenon-blobs` to listings, within the limits for declared inputs.
 
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Wake, Waker};
 
-use tenon_confined::{Visit, Visitor, WalkEntry, WalkLimits};
+use rustix::time::{ClockId, clock_gettime};
+use tenon_blobs::{Error, Options, Scan, ScanEntry, ScanKind, ScanLimits, Selector, SnapshotIndex};
+use tenon_confined::WalkLimits;
+use tenon_entrypoint::access_list::ATTRIBUTE;
 use tenon_journal::output::format_size;
 use tokio_util::sync::CancellationToken;
 
-use super::apply::TEMPORARY_PREFIX;
-use super::listing::{Entry, Kind};
-use super::node::{Node, Tree, at};
-use super::patterns::{Decision, Selection};
+use super::access::apply_delegate;
+use super::listing::{Entry, Kind, to_nanoseconds};
+use super::node::{Node, at};
 
 /// The entries include those that are not inputs, because a search must list them.
 pub const WALK_LIMITS: WalkLimits = WalkLimits { depth: 128, entries: 5_000_000 };
-/// The maximum total length of the paths and link targets in one scan, in bytes.
+/// The maximum total length of the paths and link targets in one listing, in bytes.
 const MAX_PATH_BYTES: usize = 64 << 20;
 /// The permissions of the directories that the agent creates to mount cached directories. Whether
 /// they exist depends on other tasks, so empty directories with these permissions are not inputs.
-const MOUNT_POINT_MODE: u32 = 0o777;
+pub const MOUNT_POINT_MODE: u32 = 0o777;
 
-/// The number and the total size of the entries that a scan accepts.
+/// The number and the total size of the entries that a listing can have.
 #[derive(Clone, Copy)]
 pub struct Limits {
     pub entries: usize,
@@ -29,12 +36,29 @@ pub struct Limits {
 }
 
 impl Limits {
-    pub fn check(self, entries: usize, bytes: u64) -> io::Result<()> {
-        if entries <= self.entries && bytes <= self.bytes {
+    /// Checks entries with these sizes.
+    pub fn check(self, sizes: impl Iterator<Item = u64>) -> io::Result<()> {
+        let add = |(count, bytes): (usize, u64), size| (count + 1, bytes.saturating_add(size));
+        let (count, bytes) = sizes.fold((0, 0), add);
+        if count <= self.entries && bytes <= self.bytes {
             return Ok(());
         }
         let (entries, size) = (self.entries, format_size(self.bytes));
         Err(io::Error::other(format!("the limit of {entries} files and {size} is exceeded")))
+    }
+
+    /// Checks a scan before its files are read.
+    pub fn check_scan(self, scan: &Scan) -> io::Result<()> {
+        let path_bytes = |entry: &ScanEntry| match &entry.kind {
+            ScanKind::Symlink(target) => entry.path.as_os_str().len() + target.as_os_str().len(),
+            _ => entry.path.as_os_str().len(),
+        };
+        if scan.entries.iter().map(path_bytes).sum::<usize>() > MAX_PATH_BYTES {
+            let message = format!("the limit of {} MiB of paths is exceeded", MAX_PATH_BYTES >> 20);
+            return Err(io::Error::other(message));
+        }
+        let files = scan.entries.iter().filter(|entry| !entry.is_directory());
+        self.check(files.map(|entry| entry.state.size))
     }
 }
 
@@ -43,131 +67,103 @@ pub const INPUT_LIMITS: Limits = Limits { entries: 200_000, bytes: 10_000_000_00
 /// The limits for the view of one workspace after the steps.
 pub const VIEW_LIMITS: Limits = Limits { entries: 1_000_000, bytes: 100_000_000_000 };
 
-/// One pass over a directory tree. It does not read the content of files.
-pub struct Scan<'a> {
-    selection: Option<&'a Selection<'a>>,
-    /// Whether each pattern of the task has matched a path.
-    matched: &'a mut [bool],
-    limits: Limits,
-    cancel: &'a CancellationToken,
-    /// Whether directories that the agent cannot read count as empty.
-    skips_closed: bool,
-    entries: Vec<Entry>,
-    bytes: u64,
-    path_bytes: usize,
-    /// The directories that contain the current entry, starting with the outermost one.
-    parents: Vec<Parent>,
+/// Lists the entries that a selector chooses, without reading any file.
+pub fn scan_directory<S: Selector<State: Default>>(
+    root: &Node,
+    selector: &S,
+    cancel: &CancellationToken,
+) -> io::Result<Scan> {
+    let WalkLimits { depth, entries } = WALK_LIMITS;
+    let limits = ScanLimits { depth, entries, is_cancelled: &|| cancel.is_cancelled() };
+    Scan::of(root, Path::new("."), selector, S::State::default(), limits).map_err(to_io_error)
 }
 
-struct Parent {
-    decision: Decision,
-    /// The position in [`Scan::entries`].
-    index: usize,
-    is_kept_if_empty: bool,
+/// Returns the listing of a scan with the hashes of its files, and only reads those that the index does
+/// not know. Leaves out files that no longer exist, and fails if any entry is unreadable.
+pub fn hash_scan(
+    scan: &mut Scan,
+    index: &mut SnapshotIndex,
+    cancel: &CancellationToken,
+) -> io::Result<Vec<Entry>> {
+    refuse_unreadable(scan)?;
+    let begun = file_clock();
+    with_options(cancel, |options| tenon_blobs::hash_files(scan, index, options))?;
+    refuse_unreadable(scan)?;
+    let is_listed = |found: &&ScanEntry| {
+        !found.path.as_os_str().is_empty() && (!found.is_file() || found.hash().is_some())
+    };
+    let hashed = |found: &ScanEntry| {
+        Some(Entry { is_settled: found.state.is_settled(begun), ..describe(found)? })
+    };
+    Ok(scan.entries.iter().filter(is_listed).filter_map(hashed).collect())
 }
 
-impl<'a> Scan<'a> {
-    /// Creates a scan of the inputs in a workspace.
-    pub fn inputs(
-        selection: &'a Selection<'a>,
-        matched: &'a mut [bool],
-        cancel: &'a CancellationToken,
-    ) -> Scan<'a> {
-        Scan { selection: Some(selection), matched, limits: INPUT_LIMITS, ..Scan::view(cancel) }
-    }
-
-    /// Creates a scan of all entries of a view.
-    pub fn view(cancel: &'a CancellationToken) -> Scan<'a> {
-        Scan {
-            selection: None,
-            matched: &mut [],
-            limits: VIEW_LIMITS,
-            cancel,
-            skips_closed: false,
-            entries: Vec::new(),
-            bytes: 0,
-            path_bytes: 0,
-            parents: Vec::new(),
-        }
-    }
-
-    pub fn skip_closed_directories(self) -> Scan<'a> {
-        Scan { skips_closed: true, ..self }
-    }
-
-    /// Returns the entries, sorted by their paths. A directory comes before its content.
-    pub fn run(mut self, root: &Node) -> io::Result<Vec<Entry>> {
-        root.directory()?.walk(WALK_LIMITS, &mut self)?;
-        Ok(self.entries)
-    }
-
-    fn add(&mut self, entry: Entry) -> io::Result<()> {
-        self.bytes = self.bytes.saturating_add(entry.size);
-        self.limits.check(self.entries.len() + 1, self.bytes)?;
-        self.path_bytes += entry.raw_path.len() + entry.content.len();
-        if self.path_bytes > MAX_PATH_BYTES {
-            let message = format!("the limit of {} MiB of paths is exceeded", MAX_PATH_BYTES >> 20);
-            return Err(io::Error::other(message));
-        }
-        if entry.kind() != Kind::Special {
-            self.entries.push(entry);
-        }
-        Ok(())
-    }
+/// Returns the time that a file would get now. The exact clock is ahead of it.
+pub fn file_clock() -> (i64, u32) {
+    let now = clock_gettime(ClockId::RealtimeCoarse);
+    (now.tv_sec, now.tv_nsec as u32)
 }
 
-impl Visitor for Scan<'_> {
-    fn enter(&mut self, found: &WalkEntry<'_>) -> io::Result<Visit> {
-        check_cancelled(self.cancel)?;
-        let path = found.path;
-        let mut decision =
-            self.parents.last().map_or(Decision::default(), |parent| parent.decision);
-        let mut is_included = true;
-        if let Some(selection) = self.selection {
-            selection.check_cost()?;
-            decision = selection.decide(path, decision, self.matched);
-            is_included = selection.includes(path, decision);
-            let is_needed = is_included
-                || found.metadata.is_dir() && selection.may_include_below(path, decision);
-            if !is_needed || found.name.as_bytes().starts_with(TEMPORARY_PREFIX.as_bytes()) {
-                return Ok(Visit::Skip);
+pub fn refuse_unreadable(scan: &Scan) -> io::Result<()> {
+    scan.unreadable.first().map_or(Ok(()), |path| Err(at(path)(ErrorKind::PermissionDenied.into())))
+}
+
+/// Runs an operation of `tenon-blobs` with options that end it when `cancel` is cancelled.
+pub fn with_options<T>(
+    cancel: &CancellationToken,
+    work: impl FnOnce(&Options) -> Result<T, Error>,
+) -> io::Result<T> {
+    /// Sets the flag when the token wakes it.
+    struct Flag(Arc<AtomicBool>);
+    impl Wake for Flag {
+        fn wake(self: Arc<Self>) {
+            self.0.store(true, Ordering::Relaxed);
+        }
+    }
+    let options = Options { sync: false, ..Options::default() };
+    let waker = Waker::from(Arc::new(Flag(options.cancel.clone())));
+    let mut cancelled = pin!(cancel.cancelled());
+    if cancelled.as_mut().poll(&mut Context::from_waker(&waker)).is_ready() {
+        return Err(to_io_error(Error::Cancelled));
+    }
+    work(&options).map_err(to_io_error)
+}
+
+/// Returns the state of an entry of a scan, or `None` for a socket, pipe or device.
+pub fn describe(found: &ScanEntry) -> Option<Entry> {
+    let mut entry = Entry {
+        raw_path: found.path.as_os_str().as_bytes().to_vec(),
+        mode: found.meta.mode.into(),
+        uid: found.meta.uid,
+        gid: found.meta.gid,
+        modified_ns: to_nanoseconds(found.meta.mtime),
+        ..Entry::default()
+    };
+    match &found.kind {
+        ScanKind::Directory => entry.set_kind(Kind::Directory),
+        ScanKind::Symlink(target) => {
+            entry.set_kind(Kind::Link);
+            entry.mode = 0;
+            entry.content = target.as_os_str().as_bytes().to_vec();
+        }
+        ScanKind::File => {
+            entry.set_kind(Kind::File);
+            entry.size = found.state.size;
+            entry.content = found.hash().map(|hash| hash.0.to_vec()).unwrap_or_default();
+            entry.inode = found.state.inode;
+            entry.changed_ns = to_nanoseconds(found.state.ctime);
+            if found.links > 1 {
+                let hasher = BuildHasherDefault::<DefaultHasher>::new();
+                entry.link_group = hasher.hash_one((found.device, found.state.inode)).max(1);
             }
         }
-        // Another task can have removed or replaced the entry.
-        let node = Node::if_found(found.open()).map_err(at(path))?;
-        let Some(node) = node.filter(|node| node.metadata.is_dir() == found.metadata.is_dir())
-        else {
-            return Ok(Visit::Skip);
-        };
-        let mut entry = node.describe(path).map_err(at(path))?;
-        if !entry.is_directory() {
-            return self.add(entry).map(|()| Visit::Skip);
-        }
-        if self.selection.is_some_and(|selection| selection.is_covered(path)) {
-            // The steps see the permissions of the other volume instead.
-            entry.mode = MOUNT_POINT_MODE;
-            return self.add(entry).map(|()| Visit::Skip);
-        }
-        let is_incidental = may_be_mount_point(&entry)
-            && self.selection.is_some_and(|selection| !selection.is_required(path));
-        let is_kept_if_empty = is_included && !is_incidental;
-        self.parents.push(Parent { decision, index: self.entries.len(), is_kept_if_empty });
-        self.add(entry).map(|()| Visit::Enter)
+        _ => return None,
     }
-
-    fn leave(&mut self, _directory: &WalkEntry<'_>) -> io::Result<()> {
-        if let Some(Parent { index, is_kept_if_empty: false, .. }) = self.parents.pop()
-            && self.entries.len() == index + 1
-        {
-            self.entries.pop();
-        }
-        Ok(())
+    let name = ATTRIBUTE.to_bytes();
+    if let Some((_, list)) = found.meta.xattrs.iter().find(|(other, _)| other == name) {
+        apply_delegate(&mut entry, list);
     }
-
-    fn unreadable(&mut self, path: &Path, error: io::Error) -> io::Result<()> {
-        let is_skipped = self.skips_closed && error.kind() == ErrorKind::PermissionDenied;
-        if is_skipped { Ok(()) } else { Err(at(path)(error)) }
-    }
+    Some(entry)
 }
 
 /// Returns whether an entry can be a directory that the agent has created to mount a cache.
@@ -175,22 +171,16 @@ pub fn may_be_mount_point(entry: &Entry) -> bool {
     entry.is_directory() && entry.mode & MOUNT_POINT_MODE == MOUNT_POINT_MODE
 }
 
-/// Adds the missing hashes of files to the result of a scan. Leaves out files that no longer exist.
-pub fn hash_files(
-    tree: &mut Tree,
-    entries: Vec<Entry>,
-    cancel: &CancellationToken,
-) -> io::Result<Vec<Entry>> {
-    let mut hashed = Vec::with_capacity(entries.len());
-    for mut entry in entries {
-        if entry.is_file() && entry.content.is_empty() {
-            check_cancelled(cancel)?;
-            let Some(node) = tree.find(entry.path()).map_err(at(entry.path()))? else { continue };
-            entry.content = node.hash().map_err(at(entry.path()))?;
+/// Converts an error, and keeps the kinds that callers distinguish.
+pub fn to_io_error(error: Error) -> io::Error {
+    match &error {
+        Error::Io { source, .. } => io::Error::new(source.kind(), error),
+        Error::NoSpace { .. } => io::Error::new(ErrorKind::StorageFull, error),
+        Error::TooLarge { limit } => {
+            io::Error::other(format!("the limit of {limit} for {} is exceeded", limit.name))
         }
-        hashed.push(entry);
+        _ => io::Error::other(error),
     }
-    Ok(hashed)
 }
 
 pub fn check_cancelled(cancel: &CancellationToken) -> io::Result<()> {

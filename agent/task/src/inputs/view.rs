@@ -1,20 +1,33 @@
-//! The view of a workspace: a private directory with copies of the inputs and earlier outputs, in
-//! which the steps work.
+//! The view of a workspace: a private directory with the inputs and earlier outputs, in which the steps
+//! work. Its files come from the agent's pool, which only copies those that differ from an earlier view.
 
-use std::collections::HashMap;
-use std::io::{self, ErrorKind, Read as _};
+use std::collections::{HashMap, HashSet};
+use std::ffi::OsString;
+use std::io::{self, ErrorKind};
+use std::os::unix::ffi::OsStringExt as _;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
 
-use rustix::fs::{Mode, mkdirat};
-use tenon_blobs::ChunkId;
-use tenon_confined::ConfinedDir;
+use rustix::fs::{AtFlags, StatxFlags, readlink, statx};
+use tenon_blobs::{
+    Choice, ChunkId, OpenDirectory, Scan, ScanEntry, Selector, SnapshotIndex, compare_paths,
+    hash_file,
+};
+use tenon_confined::{
+    ConfinedDir, SelectedContent, SelectedEntry, SelectedFile, Selection, descriptor_path,
+};
 use tenon_entrypoint::lent::LentDirectory;
+use tenon_views::{Access, Pool, Request, Source};
 use tokio_util::sync::CancellationToken;
 
-use super::listing::{Change, Entry, Kind, compare};
-use super::node::{Node, Sharing, Tree, at};
-use super::scan::{Scan, check_cancelled, hash_files};
+use super::contents::Contents;
+use super::listing::{Change, Entry, Kind, compare, to_nanoseconds};
+use super::node::{Sharing, Tree, at};
+use super::scan::{
+    VIEW_LIMITS, describe, file_clock, hash_scan, refuse_unreadable, scan_directory, to_io_error,
+    with_options,
+};
 use super::workspace::{Workspace, as_path};
 use crate::directories::{make_dir, user};
 
@@ -63,68 +76,143 @@ impl View {
         self.0.join(NOTE_FILE)
     }
 
-    /// Copies the visible entries of a workspace, and returns the state of the copies. It differs from
+    /// Provides the visible entries of a workspace, and returns the state of the copies. It differs from
     /// the listed one if somebody has changed the workspace in the meantime.
     pub fn create(
         &self,
+        pool: &Pool,
         workspace: &Workspace,
+        family: &str,
+        allows_overlay: bool,
         cancel: &CancellationToken,
     ) -> io::Result<Vec<Entry>> {
-        make_dir(&self.files(), 0o700)?;
+        make_dir(&self.0, 0o700)?;
         let home = ConfinedDir::open(&self.0)?;
         let note = LentDirectory { path: self.files(), open: true, ..LentDirectory::default() };
         home.write(NOTE_FILE, &note.encode(), 0o644)?;
         if workspace.is_lent {
             home.write(LENT_FILE, &[], 0o600)?;
         }
-        let (mut real, mut view) = (workspace.open()?, Tree::open(&self.files())?);
-        for entry in workspace.visible() {
-            check_cancelled(cancel)?;
-            copy_entry(entry, &mut real, &mut view).map_err(at(entry.path()))?;
+        let real = workspace.open()?.root;
+        let top = real.describe(Path::new(""))?;
+        let mut entries: Vec<&Entry> = workspace.visible().chain([&top]).collect();
+        entries.sort_by(|one, other| compare_paths(one.path(), other.path()));
+        let root = readlink(descriptor_path(&real), Vec::new())?.into_bytes();
+        let selection = to_selection(OsString::from_vec(root).into(), &entries);
+        if entries.iter().any(|entry| entry.is_file() && !entry.is_settled) {
+            selection.wait_for_later_time();
         }
-        // Directories can be read-only, and their times change while they are filled.
-        for entry in workspace.visible().rev().filter(|entry| entry.is_directory()) {
-            let (parent, name) = view.parent_of(entry.path())?.ok_or(ErrorKind::NotFound)?;
-            let directory = parent.child(name)?.ok_or(ErrorKind::NotFound)?;
-            directory.set_access(entry, Sharing::IntendedOwner)?;
-            parent.set_time_of(name, entry.modified_ns)?;
+        let provided = with_options(cancel, |options| {
+            let (source, access) = (Source::Selection(&selection), Access::default());
+            let request = Request { family, source, access, allows_overlay, options };
+            pool.provide(&request, &self.files())
+        })?;
+        if user() != 0 {
+            self.share_with_owners(&entries)?;
         }
-        view.root.set_access(&real.root.describe(Path::new(""))?, Sharing::IntendedOwner)?;
-        self.list(cancel)
+        let changed: HashSet<&PathBuf> = provided.changed_originals().iter().collect();
+        let is_copy = |original: &Entry, copy: &Entry| {
+            let state = |it: &Entry| (it.kind, it.mode, it.owner(), it.size, it.modified_ns);
+            original.is_settled
+                && state(original) == state(copy)
+                && (changed.is_empty()
+                    || original.link_group == 0 && !changed.contains(&copy.path().to_owned()))
+        };
+        Ok(self.list(pool, workspace, is_copy, cancel)?.0)
     }
 
-    fn list(&self, cancel: &CancellationToken) -> io::Result<Vec<Entry>> {
+    /// Lets the owners of the originals use the copies, which an agent without root cannot give away.
+    fn share_with_owners(&self, entries: &[&Entry]) -> io::Result<()> {
+        let own = (user(), rustix::process::getegid().as_raw());
         let mut view = Tree::open(&self.files())?;
-        let entries = Scan::view(cancel).run(&view.root)?;
-        hash_files(&mut view, entries, cancel)
+        for entry in entries.iter().rev().filter(|entry| entry.owner() != own) {
+            let path = entry.path();
+            let copy =
+                if entry.raw_path.is_empty() { view.root.find(path)? } else { view.find(path)? };
+            let shared = copy.map(|copy| copy.set_access(entry, Sharing::IntendedOwner));
+            shared.transpose().map_err(at(path))?;
+        }
+        Ok(())
+    }
+
+    /// Lists the view, and reads those files for which `is_same` does not confirm the entry that the
+    /// workspace has listed. Also returns the files that it has read.
+    fn list(
+        &self,
+        pool: &Pool,
+        workspace: &Workspace,
+        is_same: impl Fn(&Entry, &Entry) -> bool,
+        cancel: &CancellationToken,
+    ) -> io::Result<(Vec<Entry>, Scan)> {
+        // A view that the pool has lost looks as if the steps had removed everything.
+        let provided = pool.open(&self.files()).map_err(to_io_error)?;
+        let provided =
+            provided.ok_or_else(|| io::Error::other("its view of the inputs is lost"))?;
+        let identities = Identities { is_overlay: provided.is_overlay(), found: Mutex::default() };
+        let begun = file_clock();
+        let scan = scan_directory(&Tree::open(&self.files())?.root, &identities, cancel)?;
+        refuse_unreadable(&scan)?;
+        VIEW_LIMITS.check_scan(&scan)?;
+        let identities = identities.found.into_inner().unwrap_or_else(PoisonError::into_inner);
+        let (mut entries, mut unknown) = (Vec::new(), Vec::new());
+        for found in scan.entries.iter().skip(1) {
+            let Some(mut entry) = describe(found) else { continue };
+            if entry.is_directory() {
+                entry.identity = identities.get(&found.path).copied().unwrap_or(0);
+            } else if entry.is_file() {
+                let known = workspace.find(&found.path).filter(|known| is_same(known, &entry));
+                let Some(known) = known else {
+                    unknown.push(found.clone());
+                    continue;
+                };
+                // Without reading the ACL, the mode and owner can be those for a delegate.
+                (entry.mode, entry.uid) = (known.mode, known.uid);
+                entry.content.clone_from(&known.content);
+                entry.is_settled = found.state.is_settled(begun);
+            }
+            entries.push(entry);
+        }
+        let mut read = Scan::from_entries(unknown);
+        entries.extend(hash_scan(&mut read, &mut SnapshotIndex::default(), cancel)?);
+        entries.sort_by(|one, other| compare_paths(one.path(), other.path()));
+        VIEW_LIMITS.check(entries.iter().map(|entry| entry.size))?;
+        Ok((entries, read))
     }
 
     /// Returns the entries whose metadata the agent can read.
     pub fn list_accessible(&self, cancel: &CancellationToken) -> io::Result<Vec<Entry>> {
-        Scan::view(cancel).skip_closed_directories().run(&Tree::open(&self.files())?.root)
+        let mut view = Tree::open(&self.files())?;
+        let scan = scan_directory(&view.root, &|_: &ScanEntry| true, cancel)?;
+        VIEW_LIMITS.check_scan(&scan)?;
+        let paths = scan.entries.iter().skip(1).map(|found| &found.path).chain(&scan.unreadable);
+        let entries = paths.filter_map(|path| view.find(path).ok()??.describe(path).ok());
+        Ok(entries.filter(|entry| entry.kind() != Kind::Special).collect())
     }
 
-    /// Returns the changes that the steps have made. Fails with [`ErrorKind::PermissionDenied`] if
-    /// they have left files that the agent cannot read.
+    /// Returns the changes that the steps have made, and their content. Only reads the files that they
+    /// have touched. Fails with [`ErrorKind::PermissionDenied`] if the agent cannot read these.
     pub fn changes(
         &self,
+        pool: &Pool,
         workspace: &Workspace,
         cancel: &CancellationToken,
-    ) -> io::Result<Vec<Change>> {
-        self.mark_appends(find_changes(workspace, &self.list(cancel)?))
+    ) -> io::Result<(Vec<Change>, Contents)> {
+        let (entries, read) = self.list(pool, workspace, Entry::is_untouched, cancel)?;
+        Ok((self.mark_appends(find_changes(workspace, &entries))?, Contents::of_view(read)))
     }
 
     /// Like [`View::changes`], for a view whose files were given to the agent's user. `earlier` is
     /// the result of [`View::list_accessible`] with the original owners.
     pub fn changes_of_taken_files(
         &self,
+        pool: &Pool,
         workspace: &Workspace,
         earlier: &[Entry],
         cancel: &CancellationToken,
-    ) -> io::Result<Vec<Change>> {
+    ) -> io::Result<(Vec<Change>, Contents)> {
         let owners: HashMap<&Path, _> = earlier.iter().map(|it| (it.path(), it.owner())).collect();
         let mut modes = HashMap::new();
-        let mut entries = loop {
+        let (mut entries, read) = loop {
             let known = modes.len();
             let mut view = Tree::open(&self.files())?;
             for entry in self.list_accessible(cancel)? {
@@ -136,7 +224,7 @@ impl View {
                 }
             }
             if modes.len() == known {
-                break self.list(cancel)?;
+                break self.list(pool, workspace, Entry::is_untouched, cancel)?;
             }
         };
         for entry in &mut entries {
@@ -144,7 +232,7 @@ impl View {
             (entry.uid, entry.gid) = owner.unwrap_or((user(), entry.gid));
             entry.mode = modes.get(&entry.raw_path).copied().unwrap_or(entry.mode);
         }
-        self.mark_appends(find_changes(workspace, &entries))
+        Ok((self.mark_appends(find_changes(workspace, &entries))?, Contents::of_view(read)))
     }
 
     fn mark_appends(&self, mut changes: Vec<Change>) -> io::Result<Vec<Change>> {
@@ -154,12 +242,75 @@ impl View {
                 && before.is_file()
                 && before.size < after.size
             {
-                let start = ChunkId::of_stream(view.read(after.path())?.take(before.size))?;
+                let name = after.path().file_name().unwrap_or_default();
+                let start = hash_file(name, &view.read(after.path())?, before.size)?;
                 change.is_append = before.content == start.0;
             }
         }
         Ok(changes)
     }
+}
+
+/// Chooses all entries, and notes a number for each directory that tells it from a new one.
+struct Identities {
+    is_overlay: bool,
+    found: Mutex<HashMap<PathBuf, u64>>,
+}
+
+impl Selector for Identities {
+    type State = ();
+
+    fn enter(&self, directory: &OpenDirectory<'_>, (): &mut ()) -> io::Result<()> {
+        let wanted = StatxFlags::BTIME | StatxFlags::INO;
+        let Ok(found) = statx(directory.handle, "", AtFlags::EMPTY_PATH, wanted) else {
+            return Ok(());
+        };
+        // The first change in a directory of an overlay gives it a new creation time. Elsewhere, a new
+        // directory often gets the inode of a removed one.
+        let identity = if self.is_overlay {
+            found.stx_ino
+        } else if found.stx_mask & StatxFlags::BTIME.bits() != 0 {
+            to_nanoseconds((found.stx_btime.tv_sec, found.stx_btime.tv_nsec)) as u64
+        } else {
+            0
+        };
+        let mut all = self.found.lock().unwrap_or_else(PoisonError::into_inner);
+        all.insert(directory.path.to_owned(), identity);
+        Ok(())
+    }
+
+    fn select(&self, _: &ScanEntry, _: &OpenDirectory<'_>, (): &mut ()) -> io::Result<Choice> {
+        Ok(Choice::Enter(()))
+    }
+}
+
+/// Describes sorted entries of the directory `root` for the pool.
+fn to_selection(root: PathBuf, entries: &[&Entry]) -> Selection {
+    let mut first_names = HashMap::new();
+    let mut select = |entry: &Entry| {
+        let path = entry.path().to_owned();
+        let first_name = (entry.link_group != 0)
+            .then(|| first_names.entry(entry.link_group).or_insert_with(|| path.clone()).clone());
+        let content = match (entry.kind(), first_name) {
+            (Kind::File, Some(first)) if first != path => SelectedContent::HardLink(first),
+            (Kind::File, _) => SelectedContent::File(SelectedFile {
+                origin: None,
+                bytes: entry.size,
+                inode: entry.inode,
+                changed_ns: entry.changed_ns,
+                hash: ChunkId::from_bytes(&entry.content)
+                    .filter(|_| entry.is_settled)
+                    .map(|it| it.0),
+            }),
+            (Kind::Link, _) => SelectedContent::Link(as_path(&entry.content).to_owned()),
+            (Kind::Directory | Kind::Special, _) => SelectedContent::Directory,
+        };
+        let mode = if entry.kind() == Kind::Link { 0o777 } else { entry.mode };
+        // The time of the root changes with every file beside the inputs.
+        let modified_ns = if entry.raw_path.is_empty() { 0 } else { entry.modified_ns };
+        SelectedEntry { path, mode, modified_ns, owner: Some(entry.owner()), content }
+    };
+    Selection { root, entries: entries.iter().map(|entry| select(entry)).collect() }
 }
 
 fn find_changes(workspace: &Workspace, entries: &[Entry]) -> Vec<Change> {
@@ -179,16 +330,4 @@ fn find_changes(workspace: &Workspace, entries: &[Entry]) -> Vec<Change> {
         }
     });
     changes
-}
-
-/// Copies one input to the view, unless it no longer exists.
-fn copy_entry(entry: &Entry, real: &mut Tree, view: &mut Tree) -> io::Result<()> {
-    let (parent, name) = view.parent_of(entry.path())?.ok_or(ErrorKind::NotFound)?;
-    if entry.is_directory() {
-        return Ok(mkdirat(parent, name, Mode::RWXU)?);
-    }
-    let found = real.find(entry.path())?;
-    let is_copyable = |node: &Node| node.metadata.is_file() || node.metadata.is_symlink();
-    let Some(node) = found.filter(is_copyable) else { return Ok(()) };
-    parent.create(name, &node.describe(entry.path())?, Sharing::IntendedOwner, || node.read())
 }

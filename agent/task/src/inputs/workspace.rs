@@ -5,6 +5,7 @@ use std::io;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
+use tenon_blobs::compare_paths;
 use tenon_confined::ConfinedDir;
 use tenon_proto::agent::v1::{InputsRequest, TaskInvocation};
 use tenon_tekton::k8s::Volume;
@@ -40,7 +41,8 @@ pub struct Workspace {
     /// Whether [`crate::lending`] manages the owners of the files.
     #[prost(bool, tag = "7")]
     pub is_lent: bool,
-    /// The inputs. As soon as there is a view, these are its copies before the first step.
+    /// The inputs, sorted by their paths. As soon as there is a view, these are its copies before the
+    /// first step.
     #[prost(message, repeated, tag = "8")]
     pub inputs: Vec<Entry>,
     /// Whether the directory can contain files of earlier runs.
@@ -74,6 +76,10 @@ pub fn to_bytes(path: &Path) -> Vec<u8> {
     path.iter().map(OsStr::as_bytes).collect::<Vec<_>>().join(&b'/')
 }
 
+fn find_sorted<'a>(entries: &'a [Entry], path: &Path) -> Option<&'a Entry> {
+    entries.get(entries.binary_search_by(|entry| compare_paths(entry.path(), path)).ok()?)
+}
+
 impl Workspace {
     /// Returns the path of the directory. It must not be opened by this path.
     pub fn directory(&self) -> PathBuf {
@@ -91,8 +97,13 @@ impl Workspace {
         self.inputs.iter().chain(&self.outputs)
     }
 
+    /// Returns the entry of the view with this path.
+    pub fn find(&self, path: &Path) -> Option<&Entry> {
+        find_sorted(&self.outputs, path).or_else(|| find_sorted(&self.inputs, path))
+    }
+
     pub fn is_output(&self, path: &Path) -> bool {
-        self.outputs.binary_search_by(|entry| entry.path().cmp(path)).is_ok()
+        find_sorted(&self.outputs, path).is_some()
     }
 
     /// Opens the real directory.

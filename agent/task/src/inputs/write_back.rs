@@ -7,6 +7,7 @@ use std::sync::Arc;
 use tenon_confined::ConfinedDir;
 
 use super::conflicts::Conflict;
+use super::contents::Contents;
 use super::files::InputFiles;
 use super::messages::sanitize;
 use super::node::Sharing;
@@ -24,37 +25,50 @@ const WORKSPACE_CONFLICT: &str = "WorkspaceConflict";
 /// The maximum number of nested directories of other users that the agent cannot enter.
 const MAX_CLOSED_LEVELS: usize = 16;
 
-/// Returns the changes in each view.
+/// Returns the changes in each view, and notes their content.
 pub(super) async fn find_changes<C: Containers>(
     containers: &C,
     worker: &Worker,
 ) -> io::Result<Vec<Changes>> {
     let mut all = Vec::new();
-    for index in 0..worker.with(|files| files.state.workspaces.len()) {
-        let earlier_outputs = worker.with(|files| files.state.workspaces[index].outputs.clone());
-        if worker.with(|files| files.state.workspaces[index].is_discarded) {
+    for index in 0..worker.with(|files| files.lookup.state.workspaces.len()) {
+        let earlier_outputs =
+            worker.with(|files| files.lookup.state.workspaces[index].outputs.clone());
+        if worker.with(|files| files.lookup.state.workspaces[index].is_discarded) {
             all.push(Changes { changes: Vec::new(), earlier_outputs });
+            worker.with(|files| files.contents.push(Contents::none()));
             continue;
         }
         let compare = move |files: &mut InputFiles| {
-            files.view(index).changes(&files.state.workspaces[index], &files.cancel)
+            files.view(index).changes(
+                &files.pool(),
+                &files.lookup.state.workspaces[index],
+                &files.lookup.cancel,
+            )
         };
-        let changes = match worker.run(compare).await {
+        let (changes, contents) = match worker.run(compare).await {
             Err(error) if error.kind() == ErrorKind::PermissionDenied => {
-                let list = move |it: &mut InputFiles| it.view(index).list_accessible(&it.cancel);
+                let list =
+                    move |it: &mut InputFiles| it.view(index).list_accessible(&it.lookup.cancel);
                 let earlier = worker.run(list).await?;
                 let view = worker.with(|files| files.view(index));
                 // If the helper fails, so does the comparison.
                 containers.run_as_root("take-back", &view.files(), &view.note()).await;
                 let compare = move |files: &mut InputFiles| {
-                    let workspace = &files.state.workspaces[index];
-                    view.changes_of_taken_files(workspace, &earlier, &files.cancel)
+                    let workspace = &files.lookup.state.workspaces[index];
+                    view.changes_of_taken_files(
+                        &files.pool(),
+                        workspace,
+                        &earlier,
+                        &files.lookup.cancel,
+                    )
                 };
                 worker.run(compare).await?
             }
             changes => changes?,
         };
         all.push(Changes { changes, earlier_outputs });
+        worker.with(|files| files.contents.push(contents));
     }
     Ok(all)
 }
@@ -89,7 +103,7 @@ async fn take_directories<C: Containers>(
     for _ in 0..MAX_CLOSED_LEVELS {
         let effects = effects.clone();
         let find = move |files: &mut InputFiles| {
-            let workspace = &files.state.workspaces[index];
+            let workspace = &files.lookup.state.workspaces[index];
             apply::find_foreign_directories(workspace, &effects.workspaces[index].changes)
         };
         let foreign = worker.run(find).await?;
@@ -97,7 +111,7 @@ async fn take_directories<C: Containers>(
             break;
         }
         let (dir, base, rest) = worker.with(|files| {
-            let workspace = &files.state.workspaces[index];
+            let workspace = &files.lookup.state.workspaces[index];
             let [base, rest] = [&workspace.base, &workspace.rest].map(|it| workspace::as_path(it));
             (files.dir.clone(), base.to_owned(), rest.to_owned())
         });
@@ -113,7 +127,7 @@ async fn take_directories<C: Containers>(
             break;
         }
         let share = move |files: &mut InputFiles| {
-            let workspace = &files.state.workspaces[index];
+            let workspace = &files.lookup.state.workspaces[index];
             let root = workspace.open()?.root;
             let lent = workspace.is_lent.then(|| root.sharing_of_lent_directory());
             for entry in &foreign {

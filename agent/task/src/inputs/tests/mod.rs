@@ -1,6 +1,7 @@
 //! Tests of the file work on real directories. A function takes the place of the steps.
 
 mod random;
+mod sources;
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, Permissions};
@@ -14,10 +15,12 @@ use tenon_proto::agent::v1::CachedInputs;
 use tokio_util::sync::CancellationToken;
 
 use super::conflicts::Conflict;
-use super::files::{Download, InputFiles, State};
+use super::files::InputFiles;
 use super::full_run;
+use super::lookup::{Fit, Lookup};
 use super::owners::Owners;
 use super::result::{Changes, Effects};
+use super::state::State;
 use super::workspace::{Mount, Workspace};
 use crate::directories::{make_dir, remove_tree};
 
@@ -67,6 +70,7 @@ impl Project {
     /// Starts an attempt, and returns it with the hashed inputs.
     fn begin(&self) -> InputFiles {
         let dir = self.home.path().join(self.task);
+        crate::views::pool(self.home.path()).release_below(&dir).unwrap();
         remove_tree(&dir).unwrap();
         let state = State {
             workspaces: vec![self.workspace.clone()],
@@ -74,40 +78,45 @@ impl Project {
             task: self.task.to_owned(),
             patterns: self.patterns.clone(),
             candidates: self.candidates.clone(),
+            replaced: self.removed.clone(),
             ..State::default()
         };
-        let mut files = InputFiles {
+        let lookup = Lookup {
             state,
-            dir,
+            sources: Vec::new(),
             data_dir: self.home.path().to_owned(),
-            key: self.task.to_owned(),
             cluster_store: None,
             artifacts: Vec::new(),
             owners: self.owners,
             cancel: CancellationToken::new(),
         };
-        files.select().unwrap();
-        files.select_outputs(&self.removed).unwrap();
-        files.hash().unwrap();
+        let mut files = InputFiles { lookup, dir, key: self.task.to_owned(), contents: Vec::new() };
+        files.load_indexes();
+        files.lookup.select_inputs().unwrap();
+        files.lookup.select_outputs().unwrap();
+        files.store_indexes();
         files
     }
 
     /// Runs steps on a view, and returns the changes without applying them.
     fn run_steps(&self, steps: impl FnOnce(&Path)) -> (InputFiles, Effects) {
         let mut files = self.begin();
-        let digest = files.state.inputs_digest();
-        files.create_views().unwrap();
-        assert_eq!(files.state.inputs_digest(), digest, "the view has the inputs");
+        let digest = files.lookup.state.inputs_digest();
+        files.create_views(false).unwrap();
+        assert_eq!(files.lookup.state.inputs_digest(), digest, "the view has the inputs");
         steps(&files.view(0).files());
-        let changes = files.view(0).changes(&files.state.workspaces[0], &files.cancel).unwrap();
-        let earlier_outputs = files.state.workspaces[0].outputs.clone();
+        let Lookup { state, cancel, .. } = &files.lookup;
+        let found = files.view(0).changes(&files.pool(), &state.workspaces[0], cancel);
+        let (changes, contents) = found.unwrap();
+        files.contents = vec![contents];
+        let earlier_outputs = files.lookup.state.workspaces[0].outputs.clone();
         let workspaces = vec![Changes { changes, earlier_outputs }];
         (files, Effects { workspaces, ..Effects::default() })
     }
 
     /// Runs steps, applies their changes, and returns the cached result.
     fn try_run(&self, steps: impl FnOnce(&Path)) -> io::Result<CachedInputs> {
-        let (files, effects) = self.run_steps(steps);
+        let (mut files, effects) = self.run_steps(steps);
         files.apply_views(&effects).map(|()| save(&files, &effects))
     }
 
@@ -118,14 +127,14 @@ impl Project {
     /// Applies a cached result. Returns false if it does not fit the outputs in the workspace.
     fn use_result(&self, result: &CachedInputs) -> io::Result<bool> {
         let mut files = self.begin();
-        assert!(result.digest.starts_with(&files.state.inputs_digest()));
-        let Download::Usable(effects) = files.download(result)? else { return Ok(false) };
-        files.apply_cached(result, &effects).map(|()| true)
+        assert!(result.digest.starts_with(&files.lookup.state.inputs_digest()));
+        let Fit::Usable(effects) = files.download(result)? else { return Ok(false) };
+        files.apply_cached(&effects).map(|()| true)
     }
 
     /// Runs steps, unless a result of an earlier call fits. Returns whether they were skipped.
     fn run_or_skip(&mut self, steps: impl FnOnce(&Path)) -> bool {
-        let digest = self.begin().state.inputs_digest();
+        let digest = self.begin().lookup.state.inputs_digest();
         let mut same = self.candidates.iter().filter(|result| result.digest.starts_with(&digest));
         let is_skipped = same.any(|result| self.use_result(result).unwrap());
         if !is_skipped {
@@ -137,13 +146,14 @@ impl Project {
 
     fn check_selection(&self) -> io::Result<()> {
         let mut files = self.begin();
-        let matched = files.select()?;
-        files.check_selection(&matched)
+        let matched = files.lookup.select_inputs()?;
+        files.lookup.check_selection(&matched)
     }
 
     fn input_paths(&self) -> String {
         let files = self.begin();
-        let paths: Vec<_> = files.state.inputs().map(|it| it.path().to_str().unwrap()).collect();
+        let paths: Vec<_> =
+            files.lookup.state.inputs().map(|it| it.path().to_str().unwrap()).collect();
         paths.join(" ")
     }
 }
@@ -151,7 +161,7 @@ impl Project {
 fn save(files: &InputFiles, effects: &Effects) -> CachedInputs {
     let snapshots = files.save(effects).unwrap().into_iter().map(|(name, it)| (name, it.id));
     CachedInputs {
-        digest: files.state.digest(),
+        digest: files.lookup.state.digest(),
         snapshots: snapshots.collect(),
         ..CachedInputs::default()
     }
@@ -239,7 +249,7 @@ fn patterns_select_files_and_the_directories_that_lead_to_them() {
     project.workspace.mounts[0].path = b"src".to_vec();
     project.workspace.mount_points = vec![b"src/gen".to_vec()];
     assert_eq!(project.input_paths(), "src src/a.rs src/gen");
-    assert_eq!(project.begin().select().unwrap(), [true, false, true]);
+    assert_eq!(project.begin().lookup.select_inputs().unwrap(), [true, false, true]);
 }
 
 #[test]
@@ -344,14 +354,14 @@ fn a_miss_names_the_file_and_times_and_owners_do_not_count() {
     File::open(path("src/a.rs")).unwrap().set_modified(SystemTime::UNIX_EPOCH).unwrap();
     chown(path("src/a.rs"), Some(1234), Some(1234)).expect("this test must run as root");
     write(&path("README"), "other");
-    assert_eq!(project.begin().state.digest(), result.digest);
+    assert_eq!(project.begin().lookup.state.digest(), result.digest);
     project.run(|view| {
         assert_eq!(modified(&view.join("src/a.rs")), SystemTime::UNIX_EPOCH);
         let copy = fs::metadata(view.join("src/a.rs")).unwrap();
         assert_eq!((copy.uid(), copy.nlink()), (1234, 1));
     });
 
-    let explain = || project.begin().explain_miss(&result).unwrap();
+    let explain = || project.begin().lookup.explain_miss(&result).unwrap();
     set_mode(&path("src/b.rs"), 0o755);
     assert_eq!(explain(), "src/b.rs has other permissions");
     fs::remove_file(path("src/b.rs")).unwrap();
@@ -367,8 +377,8 @@ fn the_digest_is_that_of_the_view_if_a_file_changes_before_it_is_copied() {
     let project = Project::new("a", &["a"]);
     let mut files = project.begin();
     write(&project.real().join("a"), "edited");
-    files.create_views().unwrap();
-    assert_eq!(files.state.digest(), project.begin().state.digest());
+    files.create_views(false).unwrap();
+    assert_eq!(files.lookup.state.digest(), project.begin().lookup.state.digest());
 }
 
 #[test]
@@ -521,7 +531,7 @@ fn a_task_fails_and_changes_nothing_if_a_parallel_one_has_changed_the_same_path(
     ];
     for (number, (first, second, has_conflict)) in cases.into_iter().enumerate() {
         let mut project = Project::new(".", &["dir/file"]);
-        let (files, effects) = project.run_steps(|view| {
+        let (mut files, effects) = project.run_steps(|view| {
             second(view);
             write(&view.join("a-report"), "");
         });
@@ -540,7 +550,7 @@ fn a_task_fails_and_changes_nothing_if_a_parallel_one_has_changed_the_same_path(
 #[test]
 fn a_moved_file_stays_if_its_destination_cannot_be_written() {
     let project = Project::new("notes", &["notes/x.md", "archive/old.md"]);
-    let (files, effects) = project
+    let (mut files, effects) = project
         .run_steps(|view| fs::rename(view.join("notes/x.md"), view.join("archive")).unwrap());
     assert!(files.apply_views(&effects).is_err());
     assert_eq!(project.read("notes/x.md"), "notes/x.md");
@@ -562,13 +572,13 @@ fn mount_points_of_cached_directories_do_not_change_the_digest() {
     let mut project = Project::new(".", &["src/a"]);
     project.workspace.mount_points = vec![b"own".to_vec()];
     write(&project.real().join("own/file"), "covered");
-    let digest = project.begin().state.digest();
+    let digest = project.begin().lookup.state.digest();
     for (path, mode) in [("own", 0o1777), ("other", 0o777), ("other/target", 0o1777)] {
         make_dir(&project.real().join(path), mode).unwrap();
     }
-    assert_eq!(project.begin().state.digest(), digest);
+    assert_eq!(project.begin().lookup.state.digest(), digest);
     make_dir(&project.real().join("empty"), 0o755).unwrap();
-    assert_ne!(project.begin().state.digest(), digest);
+    assert_ne!(project.begin().lookup.state.digest(), digest);
 }
 
 #[test]
@@ -591,11 +601,11 @@ fn a_restarted_agent_applies_the_changes_again() {
         fs::rename(view.join("src/a"), view.join("out")).unwrap();
         append(&view.join("src/b"), " and more");
     });
-    files.store_state().unwrap();
+    files.lookup.state.store(&files.dir).unwrap();
     files.apply_views(&effects).unwrap();
     let applied = dump(&project.real());
 
-    files.state = State::load(&files.dir).unwrap().unwrap();
+    files.lookup.state = State::load(&files.dir).unwrap().unwrap();
     files.apply_views(&effects).unwrap();
     assert_eq!(dump(&project.real()), applied);
 }
@@ -651,10 +661,10 @@ fn a_restored_mode_does_not_make_an_input_newer() {
 fn a_task_sees_the_outputs_that_it_has_written_in_a_run_with_all_files() {
     let project = Project::new("src", &["src/a"]);
     let files = project.begin();
-    full_run::begin(&files.dir, project.task, &files.state.workspaces).unwrap();
+    full_run::begin(&files.dir, project.task, &files.lookup.state.workspaces).unwrap();
     write(&project.real().join("out/log"), "first");
     write(&project.real().join(".git/index"), "refreshed");
-    full_run::record_outputs(&files.dir, &files.data_dir, &files.cancel).unwrap();
+    full_run::record_outputs(&files.dir, &files.lookup.data_dir, &files.lookup.cancel).unwrap();
 
     project.run(|view| {
         assert!(!view.join(".git").exists());

@@ -153,7 +153,7 @@ fn a_task_with_inputs_leaves_the_files_of_a_plain_run_or_fails() {
         check_out(&plain, &before);
         run_task(&plain);
 
-        let digest = project.begin().state.inputs_digest();
+        let digest = project.begin().lookup.state.inputs_digest();
         project.candidates = results.iter().rev().take(4).cloned().collect();
         let mut same = results.iter().filter(|result| result.digest.starts_with(&digest));
         let mut expected = dump(&plain);
