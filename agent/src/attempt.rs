@@ -12,6 +12,7 @@ use tenon_proto::agent::v1::{
 use tenon_task::backend::{Backend, Sink};
 use tenon_task::cancel::Cancel;
 use tenon_task::clock::now_ms;
+use tenon_task::comparison::{self, Comparison};
 use tenon_task::private_files::read_with_access;
 use tenon_task::record::Mark;
 use tokio::sync::Semaphore;
@@ -35,12 +36,15 @@ pub(crate) async fn run(
     cancel: &Cancel,
 ) {
     sink.chunk_store.get_or_init(|| workspaces.chunk_store());
-    let _demand = workspaces.announce(task);
+    // A comparison only reads the manifests of its claims, and needs neither directories nor a slot.
+    let is_comparison = comparison::is_requested(task);
+    sink.comparison.get_or_init(|| Comparison::of(task, workspaces.snapshot_store()));
+    let _demand = (!is_comparison).then(|| workspaces.announce(task));
     let wait_for_slot = || {
         cancel.stop.run_until_cancelled(async {
             // Attempts that follow a Kubernetes cluster need no slot. Otherwise, the observers of
             // runs could take all slots, and wait for attempts that cannot start.
-            if task.delegated.is_none() {
+            if task.delegated.is_none() && !is_comparison {
                 sink.slot.acquire(slots).await;
             }
             cancel.lease.wait().await;
@@ -53,6 +57,7 @@ pub(crate) async fn run(
         sink.preparing.begin(began);
         sink.report(began, report::What::Started(Started {}), None).await;
         let ready = match backend.prepare(run).await {
+            Ok(()) if is_comparison => Ok(ClaimsInUse::default()),
             Ok(()) => workspaces.prepare(backend, task, sink, cancel).await,
             Err(error) => Err(ended::Outcome::Infra(Infra {
                 reason: error.code.to_owned(),
@@ -110,11 +115,12 @@ async fn report_end(
     cancel: &Cancel,
 ) {
     used.take_back(backend).await;
-    let uses = {
+    let mut uses = {
         let directories = used.directories_to_save();
         let save = workspaces.save(backend, &mut used, &outcome, sink, cancel);
         read_with_access(backend.cache_support(), &directories, save).await
     };
+    uses.extend(sink.comparison().into_iter().flat_map(Comparison::take_uses));
     let inputs = sink.inputs_use();
     let (directory_caches, saves) = match &sink.caches {
         Some(caches) => caches.release(&sink.attempt, &outcome).await,

@@ -11,6 +11,7 @@ use tenon_proto::agent::v1::{AttemptId, Ended, InputsUse, Progress, Warning, end
 use tenon_task::CredentialSources;
 use tenon_task::backend::Sink;
 use tenon_task::clock::now_ms;
+use tenon_task::comparison::Comparison;
 use tenon_task::record::{AttemptMasker, OutputWindow, PendingMark};
 use tenon_task::running_attempt::DirectoryCaches;
 use tenon_task::step_spans::SpanForwarder;
@@ -56,6 +57,8 @@ pub(crate) struct AttemptSink {
     /// The chunk store of the cluster. It is set when the attempt starts or is resumed.
     pub(crate) chunk_store: OnceLock<Option<ClusterStore>>,
     pub(crate) caches: Option<AttemptCaches>,
+    /// Set when an attempt starts that must only look for a cached result.
+    pub(crate) comparison: OnceLock<Option<Comparison>>,
     /// The outcome of an attempt that has ended before its sidecars.
     pub(crate) early_outcome: SetOnce<ended::Outcome>,
     /// The value of `Ended.inputs`.
@@ -80,6 +83,7 @@ impl AttemptSink {
             slot: Slot::default(),
             chunk_store,
             caches: None,
+            comparison: OnceLock::new(),
             early_outcome: SetOnce::new(),
             inputs_use,
             output_window: OutputWindow::default(),
@@ -193,6 +197,10 @@ impl Sink for AttemptSink {
 
     fn output_window(&self) -> OutputWindow {
         self.output_window.clone()
+    }
+
+    fn comparison(&self) -> Option<&Comparison> {
+        self.comparison.get()?.as_ref()
     }
 
     fn directory_caches(&self) -> Option<&dyn DirectoryCaches> {

@@ -363,7 +363,10 @@ impl MainLoop {
             masks_late_secrets: true,
             limits_hosts: self.backend.can_limit_hosts(),
             restricts_steps: true,
-            compares_inputs: false,
+            // A comparison would use up one of the tasks of an agent with a limit.
+            compares_inputs: self.workspaces.can_move()
+                && self.backend.cache_support().is_some()
+                && !self.has_task_limit(),
         }
     }
 

@@ -44,6 +44,7 @@ mod git_mirrors;
 mod git_redirects;
 mod guards;
 mod helm;
+mod hits;
 mod host_lists;
 mod images;
 mod imports;

@@ -96,6 +96,10 @@ impl MainLoop {
         }
     }
 
+    pub(super) fn has_task_limit(&self) -> bool {
+        self.leaving.options.task_limit.is_some()
+    }
+
     pub(super) fn count_started_task(&self) {
         self.leaving.options.started_tasks.fetch_add(1, Ordering::Relaxed);
     }

@@ -186,6 +186,11 @@ impl Workspaces {
         self.store.is_some()
     }
 
+    /// Returns the store with the snapshots of claims. In a local run, it is on this machine.
+    pub fn snapshot_store(&self) -> Option<ClusterStore> {
+        self.store.as_ref().map(|store| store.chunks.clone())
+    }
+
     /// Returns the chunk store of the cluster, or `None` if the agent does not belong to a cluster.
     pub fn chunk_store(&self) -> Option<ClusterStore> {
         let store = self.store.as_ref().filter(|store| store.downloads.is_some())?;

@@ -16,6 +16,7 @@ pub mod cancel;
 pub mod clean_copy;
 pub mod clock;
 pub mod codes;
+pub mod comparison;
 mod container_socket;
 mod containers;
 mod credentials;

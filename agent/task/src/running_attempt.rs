@@ -116,6 +116,10 @@ pub trait Sink: Send + Sync {
     fn end_early(&self, _outcome: Outcome) {}
     /// Sets what the report `Ended` says about the declared inputs. The last call counts.
     fn set_inputs_use(&self, _inputs_use: tenon_proto::agent::v1::InputsUse) {}
+    /// Returns the state of an attempt that must only look for a cached result.
+    fn comparison(&self) -> Option<&crate::comparison::Comparison> {
+        None
+    }
     /// Returns the cached directories of the attempt, or `None` if it cannot have any.
     fn directory_caches(&self) -> Option<&dyn DirectoryCaches> {
         None

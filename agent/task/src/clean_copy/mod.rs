@@ -10,7 +10,7 @@ mod original;
 use std::borrow::Cow;
 use std::fmt::Display;
 use std::io::{self, ErrorKind};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 
 use tenon_confined::ConfinedDir;
@@ -73,31 +73,11 @@ impl CleanCopies {
         earlier: Option<&PodDir>,
     ) -> Result<CleanCopies, Failure> {
         let attempt = containers.attempt();
-        let mut copies = CleanCopies::default();
-        for (index, name) in requested_names(pod).into_iter().enumerate() {
-            machine.policy.check(pod)?;
-            let workspace = find_workspace(pod, name).map_err(|why| refusal(name, &why))?;
+        let mut copies = CleanCopies::plan(machine, pod, |index| {
             let path_in = |dir: &PodDir| copies_dir(dir).join(index.to_string()).join(FILES_DIR);
             let kept = earlier.map(path_in).filter(|files| ConfinedDir::open(files).is_ok());
-            let is_new = kept.is_none();
-            let files = kept.unwrap_or_else(|| path_in(&attempt.dir));
-            // Other volumes already belong to this attempt alone.
-            let Some(root) = find_stored_files(machine, &workspace.volume)? else { continue };
-            // Kubernetes allows no dots in the names of volumes.
-            let volume = format!("clean-copy.{index}");
-            machine.prepared_volumes.insert(volume.clone(), files.clone());
-            let is_remote = is_remote_claim(machine, &workspace.volume);
-            let access = CopyAccess::default();
-            copies.0.push(WorkspaceCopy {
-                workspace,
-                volume,
-                root,
-                files,
-                is_new,
-                is_remote,
-                access,
-            });
-        }
+            kept.map_or_else(|| (path_in(&attempt.dir), true), |kept| (kept, false))
+        })?;
         if copies.0.is_empty() {
             return Ok(copies);
         }
@@ -115,6 +95,56 @@ impl CleanCopies {
             copy.workspace.mounts(pod).for_each(|mount| mount.read_only = false);
         }
         Ok(copies)
+    }
+
+    /// Like [`CleanCopies::create`], with empty directories in `dir`, on which containers can be planned.
+    pub fn create_empty(
+        dir: &Path,
+        machine: &mut MachineContext,
+        pod: &mut Pod,
+    ) -> Result<CleanCopies, Failure> {
+        let copies = CleanCopies::plan(machine, pod, |index| (dir.join(index.to_string()), true))?;
+        for copy in &copies.0 {
+            make_dir(&copy.files, 0o755)?;
+            copy.workspace.mounts(pod).for_each(|mount| mount.read_only = false);
+        }
+        Ok(copies)
+    }
+
+    /// `place` returns the directory for the copy with an index, and whether it is new.
+    fn plan(
+        machine: &mut MachineContext,
+        pod: &Pod,
+        place: impl Fn(usize) -> (PathBuf, bool),
+    ) -> Result<CleanCopies, Failure> {
+        let mut copies = CleanCopies::default();
+        for (index, name) in requested_names(pod).into_iter().enumerate() {
+            machine.policy.check(pod)?;
+            let workspace = find_workspace(pod, name).map_err(|why| refusal(name, &why))?;
+            let (files, is_new) = place(index);
+            // Other volumes already belong to this attempt alone.
+            let Some(root) = find_stored_files(machine, &workspace.volume)? else { continue };
+            // Kubernetes allows no dots in the names of volumes.
+            let volume = format!("clean-copy.{index}");
+            machine.prepared_volumes.insert(volume.clone(), files.clone());
+            let is_remote = is_remote_claim(machine, &workspace.volume);
+            let access = CopyAccess::default();
+            copies.0.push(WorkspaceCopy {
+                workspace,
+                volume,
+                root,
+                files,
+                is_new,
+                is_remote,
+                access,
+            });
+        }
+        Ok(copies)
+    }
+
+    /// Returns each copied workspace with the directory of its copy.
+    pub fn originals(&self) -> impl Iterator<Item = (&CopiedWorkspace, &Path)> {
+        self.0.iter().map(|copy| (&copy.workspace, &*copy.files))
     }
 
     /// Returns a Pod that mounts the copies instead of the originals.

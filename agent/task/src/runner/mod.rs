@@ -45,7 +45,7 @@ use crate::running_attempt::Attempt;
 use crate::step_spans::SpanServers;
 use crate::task_files::WritableMounts;
 use crate::write_access::UserSource;
-use crate::{entrypoint_binary, inputs, test_reports};
+use crate::{comparison, entrypoint_binary, inputs, test_reports};
 use shared_containers::{backend_indexes, backend_plan};
 pub use shell::{InteractiveContainers, open_shell, shell_options};
 pub use unexpected_exit::unexpected_exit;
@@ -118,6 +118,9 @@ async fn begin<C: Containers>(
     let attempt = containers.attempt();
     let sources = attempt.sink.credential_sources();
     let resolved = external_secrets::resolve(&sources, task, attempt.cancel).await?;
+    if comparison::is_requested(task) {
+        return Err(comparison::run(&*containers, &resolved.task, place, pod).await);
+    }
     let copies =
         CleanCopies::create(&*containers, &resolved.task, &mut place, &mut pod, None).await?;
     let built = pod::build(&attempt.dir, &place, &resolved.task, &copies.replace_volumes(&pod));
