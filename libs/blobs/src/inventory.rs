@@ -9,10 +9,10 @@ use std::ops::Bound;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-use crate::manifest::{Encode, ManifestReader, Meta, Record, Segment};
-use crate::save::join_path;
+use crate::manifest::{Encode, Meta, Segment};
 use crate::{
-    ChunkId, ChunkStore, EncodedChunk, Error, Options, Result, SnapshotId, SnapshotIndex, save, sys,
+    ChunkId, ChunkStore, EncodedChunk, Error, Options, Result, Scan, ScanEntry, ScanKind,
+    SnapshotId, SnapshotIndex, hash_files, sys,
 };
 
 /// A listing of a directory tree that maps each path to a fingerprint for detecting changes. The
@@ -95,15 +95,7 @@ impl Inventory {
     ///
     /// Returns an error if a chunk is missing or damaged.
     pub fn of_snapshot(id: SnapshotId, store: &dyn ChunkStore) -> Result<Inventory> {
-        let mut manifest = ManifestReader::new(id, store)?;
-        let mut builder = InventoryBuilder::default();
-        while let Some(record) = manifest.next()? {
-            manifest.chunks.clear();
-            builder.add(record);
-        }
-        builder.end_file();
-        // All entries are sorted together, which is faster than inserting them one by one.
-        Ok(Inventory(builder.entries.into_iter().collect()))
+        Ok(Inventory::of_scan(&Scan::of_snapshot(id, store)?))
     }
 
     /// Returns the current entries of a directory, without saving them.
@@ -119,12 +111,18 @@ impl Inventory {
         previous: Option<&SnapshotIndex>,
         options: &Options,
     ) -> Result<Inventory> {
-        let saved = save(dir, &DiscardingStore, previous, options)?;
-        let mut inventory = Inventory::of_snapshot(saved.id, &saved.description)?;
-        for path in &saved.unreadable {
-            inventory.insert(path, Fingerprint::new(EntryKind::Unreadable, &[]));
-        }
-        Ok(inventory)
+        let mut scan = Scan::with_options(dir, options)?;
+        hash_files(&mut scan, &mut previous.cloned().unwrap_or_default(), options)?;
+        Ok(Inventory::of_scan(&scan))
+    }
+
+    fn of_scan(scan: &Scan) -> Inventory {
+        let is_root = sys::is_root();
+        let entries = scan.entries.iter();
+        let entries = entries.filter_map(|it| Some((&it.path, fingerprint_of(it, is_root)?)));
+        let unreadable = Fingerprint::new(EntryKind::Unreadable, &[]);
+        let entries = entries.chain(scan.unreadable.iter().map(|path| (path, unreadable)));
+        Inventory(entries.map(|(path, it)| (path.as_os_str().as_bytes().into(), it)).collect())
     }
 
     /// Returns the fingerprint of an entry, or `None` if the entry does not exist.
@@ -159,88 +157,36 @@ fn as_path(bytes: &[u8]) -> &Path {
     Path::new(OsStr::from_bytes(bytes))
 }
 
-/// Creates an inventory from the records of a manifest.
-#[derive(Default)]
-struct InventoryBuilder {
-    entries: Vec<(Box<[u8]>, Fingerprint)>,
-    /// The path of the current directory.
-    directory: Vec<u8>,
-    /// The file being processed: its path, the input collected for its fingerprint, and whether it
-    /// has multiple hard links.
-    file: Option<(Vec<u8>, Vec<u8>, bool)>,
-    /// The fingerprints of all files with multiple hard links. Later links refer to a file by its
-    /// index in this list.
-    linked: Vec<Fingerprint>,
-}
-
-impl InventoryBuilder {
-    fn add(&mut self, record: Record) {
-        if let Record::Segment(segment) = record {
-            if let Some((_, description, _)) = &mut self.file {
-                describe_segment(&segment, description);
-            }
-            return;
+/// Returns `None` for a file that was not read, and for entries that no snapshot of this user has.
+fn fingerprint_of(entry: &ScanEntry, is_root: bool) -> Option<Fingerprint> {
+    let mut description = describe_meta(&entry.meta, is_root);
+    let kind = match &entry.kind {
+        ScanKind::Directory => EntryKind::Directory,
+        ScanKind::File => {
+            let segments = entry.content.as_ref()?.content.iter();
+            segments.for_each(|segment| describe_segment(segment, &mut description));
+            EntryKind::File
         }
-        self.end_file();
-        match record {
-            Record::Segment(_) => {}
-            Record::Directory { name, meta } => {
-                // The first record is the saved directory itself, which has no name.
-                if !name.is_empty() {
-                    self.directory = join_path(&self.directory, &name);
-                }
-                let fingerprint = Fingerprint::new(EntryKind::Directory, &describe_meta(&meta));
-                self.entries.push((self.directory.clone().into(), fingerprint));
-            }
-            Record::End => {
-                let end = self.directory.iter().rposition(|byte| *byte == b'/').unwrap_or(0);
-                self.directory.truncate(end);
-            }
-            Record::File { name, meta, linked, .. } => {
-                self.file = Some((join_path(&self.directory, &name), describe_meta(&meta), linked));
-            }
-            Record::Symlink { name, target, .. } => {
-                self.push(&name, Fingerprint::new(EntryKind::Symlink, &target));
-            }
-            Record::Link { name, to } => {
-                // The manifest reader has checked that the file exists.
-                let first = usize::try_from(to).ok().and_then(|to| self.linked.get(to).copied());
-                if let Some(first) = first {
-                    self.push(&name, first);
-                }
-            }
-            Record::Fifo { name, meta } => {
-                self.push(&name, Fingerprint::new(EntryKind::Special, &describe_meta(&meta)));
-            }
-            Record::Device { name, meta, block, device } => {
-                let mut description = describe_meta(&meta);
-                description.push(u8::from(block));
-                description.number(device);
-                self.push(&name, Fingerprint::new(EntryKind::Special, &description));
-            }
+        ScanKind::Symlink(target) => {
+            return Some(Fingerprint::new(EntryKind::Symlink, target.as_os_str().as_bytes()));
         }
-    }
-
-    fn push(&mut self, name: &[u8], fingerprint: Fingerprint) {
-        self.entries.push((join_path(&self.directory, name).into(), fingerprint));
-    }
-
-    fn end_file(&mut self) {
-        let Some((path, description, linked)) = self.file.take() else { return };
-        let fingerprint = Fingerprint::new(EntryKind::File, &description);
-        self.entries.push((path.into(), fingerprint));
-        if linked {
-            self.linked.push(fingerprint);
+        ScanKind::Fifo => EntryKind::Special,
+        ScanKind::Device { block, device } if is_root => {
+            description.push(u8::from(*block));
+            description.number(*device);
+            EntryKind::Special
         }
-    }
+        ScanKind::Device { .. } | ScanKind::Socket => return None,
+    };
+    Some(Fingerprint::new(kind, &description))
 }
 
 /// Encodes an entry's permissions for its fingerprint. When running as root, also encodes the
 /// owner.
-fn describe_meta(meta: &Meta) -> Vec<u8> {
-    let mut description = Vec::new();
+fn describe_meta(meta: &Meta, is_root: bool) -> Vec<u8> {
+    let mut description = Vec::with_capacity(64);
     description.number(u64::from(meta.mode));
-    if sys::is_root() {
+    if is_root {
         description.number(u64::from(meta.uid));
         description.number(u64::from(meta.gid));
     }
@@ -250,12 +196,8 @@ fn describe_meta(meta: &Meta) -> Vec<u8> {
 /// Appends the length and hash of a file segment to `description`. The hash covers only this
 /// segment, even if other files share its chunk.
 fn describe_segment(segment: &Segment, description: &mut Vec<u8>) {
-    let hash = match segment {
-        Segment::Part(part) => Some(part.hash),
-        other => other.chunk(),
-    };
     description.number(segment.length());
-    hash.iter().for_each(|hash| description.extend_from_slice(&hash.0));
+    segment.hash().iter().for_each(|hash| description.extend_from_slice(&hash.0));
 }
 
 /// A store that discards all chunks. It is used to create an inventory without saving the files.
@@ -281,7 +223,7 @@ mod tests {
     use std::os::unix::fs::{PermissionsExt, symlink};
 
     use super::*;
-    use crate::LocalStore;
+    use crate::{LocalStore, save};
 
     fn changed<'a>(one: &'a Inventory, other: &'a Inventory) -> Vec<&'a str> {
         let paths = one.iter().chain(other.iter()).map(|(path, _)| path);

@@ -50,7 +50,7 @@ pub use files::{ContentReader, SnapshotFile, SnapshotFiles};
 pub use filter::{Filter, FoundEntry};
 pub use glob::{Globs, MAX_SEARCH_COST, SearchCost, TooManyPatterns};
 pub use ignore::Ignore;
-pub use index::{FileState, IndexDirectory, SnapshotIndex};
+pub use index::{AttributeChange, FileState, IndexDirectory, SnapshotIndex};
 pub use inventory::{EntryKind, Fingerprint, Inventory};
 pub use layers::{
     AccessGrant, Conflict, Derivation, DerivedSnapshot, Edit, MergedSnapshot, Origin,

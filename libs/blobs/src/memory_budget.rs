@@ -4,6 +4,7 @@
 use std::os::fd::OwnedFd;
 use std::path::Path;
 
+use rustix::fs::Dir;
 use rustix::io::Errno;
 use tenon_limits::{Limit, Meter};
 
@@ -35,8 +36,17 @@ impl MemoryBudget {
     /// Returns the names of all entries in a directory, sorted bytewise, and charges the entries.
     /// `failed` converts an error of the system.
     pub fn list(&self, dir: &OwnedFd, failed: impl Fn(Errno) -> Error) -> Result<Vec<Vec<u8>>> {
+        self.list_stream(&mut Dir::read_from(dir).map_err(&failed)?, failed)
+    }
+
+    /// Like [`MemoryBudget::list`], for a directory that has just been opened.
+    pub fn list_stream(
+        &self,
+        dir: &mut Dir,
+        failed: impl Fn(Errno) -> Error,
+    ) -> Result<Vec<Vec<u8>>> {
         let mut names = Vec::new();
-        for entry in rustix::fs::Dir::read_from(dir).map_err(&failed)? {
+        for entry in dir {
             let entry = entry.map_err(&failed)?;
             let name = entry.file_name().to_bytes();
             if name != b"." && name != b".." {

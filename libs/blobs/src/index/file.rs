@@ -1,7 +1,7 @@
-//! The file of an index: a magic number with a version, the ID of the snapshot, the entries, and
-//! the hash of all this. A damaged file, or one with another version, is ignored.
+//! The file of an index: a magic number with a version, the ID of the snapshot, the notes, the
+//! entries, and the hash of all this. A damaged file, or one with another version, is ignored.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::fs::File;
 use std::io::Write;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
@@ -29,6 +29,10 @@ impl SnapshotIndex {
         }
         let mut rest = Decoder(body.strip_prefix(&MAGIC)?);
         let snapshot = ChunkId::from_bytes(&rest.bytes(32).ok()?).map(SnapshotId);
+        let mut notes = BTreeMap::new();
+        for _ in 0..rest.number().ok()? {
+            notes.insert(rest.bytes(body.len()).ok()?, rest.bytes(body.len()).ok()?);
+        }
         let count = usize::try_from(rest.number().ok()?).ok().filter(|it| *it < body.len())?;
         let (mut files, mut segments) = (HashMap::with_capacity(count), 0);
         for _ in 0..count {
@@ -48,8 +52,8 @@ impl SnapshotIndex {
             segments += known.cost();
             files.insert(path.into(), Arc::new(known));
         }
-        let (files, loaded_from) = (Arc::new(files), Some(ChunkId(*sum)));
-        Some(SnapshotIndex { files, segments, snapshot, loaded_from, is_changed: false })
+        let (files, notes, loaded_from) = (Arc::new(files), Arc::new(notes), Some(ChunkId(*sum)));
+        Some(SnapshotIndex { files, segments, snapshot, notes, loaded_from, is_changed: false })
     }
 
     /// Writes the index to a file, unless the file already contains it. If several processes do this
@@ -86,6 +90,11 @@ impl SnapshotIndex {
     fn encode(&self) -> Vec<u8> {
         let mut bytes = MAGIC.to_vec();
         bytes.bytes(self.snapshot.as_ref().map_or(&[], |id| &id.0.0));
+        bytes.number(self.notes.len() as u64);
+        for (name, note) in self.notes.iter() {
+            bytes.bytes(name);
+            bytes.bytes(note);
+        }
         bytes.number(self.files.len() as u64);
         for (path, known) in self.files.iter() {
             bytes.bytes(path);
@@ -125,6 +134,7 @@ mod tests {
             let xattrs = vec![(b"user.x".to_vec(), b"\0y".to_vec())];
             index.insert(path, IndexEntry { seen, xattrs, content });
         }
+        index.set_notes([(b"name".to_vec(), b"note".to_vec())].into());
         index.finish(SnapshotId(id), (8, 0));
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("index");

@@ -8,7 +8,7 @@
 mod directory;
 mod file;
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs::Metadata;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
@@ -20,7 +20,7 @@ pub use directory::IndexDirectory;
 
 use crate::manifest::{Encode, Segment, Xattrs};
 use crate::scan::Source;
-use crate::{ChunkId, Scan, ScanEntry, SnapshotId, sys};
+use crate::{ChunkId, Meta, Scan, ScanEntry, ScanKind, SnapshotId, sys};
 
 /// Maximum number of files and their segments in an index, which caps its memory use at about 500 MB.
 /// Files that do not fit in the index are read again by every save.
@@ -40,6 +40,7 @@ pub struct SnapshotIndex {
     files: Arc<HashMap<Arc<[u8]>, Arc<IndexEntry>>>,
     segments: usize,
     snapshot: Option<SnapshotId>,
+    notes: Arc<BTreeMap<Vec<u8>, Vec<u8>>>,
     /// The checksum of the file from which the index was loaded.
     loaded_from: Option<ChunkId>,
     /// Whether the index differs from that file.
@@ -91,6 +92,30 @@ impl FileState {
     }
 }
 
+/// Waits for at most two ticks of the clock, until all states are settled.
+pub(crate) fn wait_until_settled(states: impl Iterator<Item = FileState>) {
+    let deadline = std::time::Instant::now() + 2 * MAX_TICK;
+    let Some(newest) = states.max_by_key(|state| state.ctime) else { return };
+    while !newest.is_settled(sys::file_clock()) && std::time::Instant::now() < deadline {
+        std::thread::park_timeout(MAX_TICK / 10);
+    }
+}
+
+/// A change of one extended attribute, which has left the content of a file as it was.
+#[derive(Clone, Copy, Debug)]
+pub struct AttributeChange<'a> {
+    /// The number of the file's inode.
+    pub inode: u64,
+    /// The change time of the file immediately before the change.
+    pub before: (i64, u32),
+    /// The change time of the file immediately after it.
+    pub after: (i64, u32),
+    /// The name of the attribute.
+    pub name: &'a [u8],
+    /// The new value, or `None` if the attribute was removed.
+    pub value: Option<&'a [u8]>,
+}
+
 impl IndexEntry {
     /// Returns the hash of the file's content, which does not depend on the chunks that small files share.
     pub fn hash(&self) -> ChunkId {
@@ -116,7 +141,7 @@ impl IndexEntry {
 
 impl PartialEq for SnapshotIndex {
     fn eq(&self, other: &SnapshotIndex) -> bool {
-        self.snapshot == other.snapshot && self.files == other.files
+        self.snapshot == other.snapshot && self.notes == other.notes && self.files == other.files
     }
 }
 
@@ -161,6 +186,51 @@ impl SnapshotIndex {
         }
     }
 
+    /// Returns an entry for a file that was saved at `path` with this hash, and has been deleted
+    /// since. It can be saved again as long as the store has its chunks.
+    pub fn recall(&self, path: &Path, hash: ChunkId, meta: Meta) -> Option<ScanEntry> {
+        let known = self.files.get(path.as_os_str().as_bytes()).filter(|it| it.hash() == hash)?;
+        let meta = Meta { mtime: known.seen.mtime, ..meta };
+        Some(ScanEntry {
+            state: known.seen,
+            disk_bytes: known.seen.size,
+            source: Source::Stored,
+            content: Some(Arc::clone(known)),
+            ..ScanEntry::new(path.to_owned(), ScanKind::File, meta)
+        })
+    }
+
+    /// Returns what the user of the index has stored under a name, or no bytes.
+    pub fn note(&self, name: &[u8]) -> &[u8] {
+        self.notes.get(name).map_or(&[], Vec::as_slice)
+    }
+
+    /// Replaces all notes.
+    pub fn set_notes(&mut self, notes: BTreeMap<Vec<u8>, Vec<u8>>) {
+        self.is_changed |= *self.notes != notes;
+        self.notes = Arc::new(notes);
+    }
+
+    /// Keeps the files that have only had these changes since they were indexed.
+    fn accept(&mut self, changes: &HashMap<u64, &AttributeChange<'_>>) {
+        let find = |known: &IndexEntry| {
+            changes.get(&known.seen.inode).copied().filter(|it| it.before == known.seen.ctime)
+        };
+        if !self.files.values().any(|known| find(known).is_some()) {
+            return;
+        }
+        for known in Arc::make_mut(&mut self.files).values_mut() {
+            let Some(change) = find(known) else { continue };
+            let known = Arc::make_mut(known);
+            known.seen.ctime = change.after;
+            known.xattrs.retain(|(name, _)| name != change.name);
+            known.xattrs.extend(change.value.map(|value| (change.name.to_vec(), value.to_vec())));
+            known.xattrs.sort_unstable();
+        }
+        self.is_changed = true;
+        self.settle();
+    }
+
     /// Adds the files that only `other` knows, or knows in a later state.
     pub fn add_from(&mut self, other: &SnapshotIndex) {
         for (path, known) in other.files.iter() {
@@ -173,13 +243,7 @@ impl SnapshotIndex {
     /// Waits for at most a few milliseconds, until any further change of a file in the index gives
     /// it another state. Drops the files for which this would take longer.
     pub fn settle(&mut self) {
-        let deadline = std::time::Instant::now() + 2 * MAX_TICK;
-        let newest = self.files.values().map(|known| known.seen).max_by_key(|seen| seen.ctime);
-        while newest.is_some_and(|newest| !newest.is_settled(sys::file_clock()))
-            && std::time::Instant::now() < deadline
-        {
-            std::thread::park_timeout(MAX_TICK / 10);
-        }
+        wait_until_settled(self.files.values().map(|known| known.seen));
         let moment = sys::file_clock();
         self.retain(|_, known| known.seen.is_settled(moment));
     }
@@ -206,7 +270,8 @@ impl SnapshotIndex {
         let certain = || {
             let files = scan.entries.iter().filter_map(|it| Some((it, it.content.as_ref()?)));
             files.filter(|(entry, known)| {
-                known.seen == entry.state && matches!(entry.source, Source::Directory(_))
+                known.seen == entry.state
+                    && matches!(entry.source, Source::Directory(_) | Source::Stored)
             })
         };
         let mut count = 0;

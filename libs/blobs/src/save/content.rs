@@ -167,7 +167,9 @@ impl<'a> Reader<'a> {
                 content.extend_from_slice(bytes.get(range).unwrap_or_default());
                 return Ok(Ok((Vec::new(), true)));
             }
-            Source::None => return Err(Error::io("open", &entry.path)(Errno::NOENT)),
+            Source::None | Source::Stored => {
+                return Err(Error::io("open", &entry.path)(Errno::NOENT));
+            }
         };
         let file = match opened {
             Ok(file) => file,

@@ -18,6 +18,7 @@ mod reuse;
 mod roles;
 mod select;
 mod share;
+mod single;
 mod upload;
 
 use std::path::{Path, PathBuf};
@@ -30,8 +31,8 @@ use crate::inventory::DiscardingStore;
 use crate::manifest::ManifestWriter;
 use crate::{ChunkStore, Error, MARKER, Options, Result, Scan, SnapshotId, SnapshotIndex};
 pub use description::Description;
-pub use read::hash_file;
 use roles::Role;
+pub use single::hash_file;
 use upload::{ChunkBatch, Upload};
 
 /// The result of a save.
@@ -100,7 +101,8 @@ pub fn save(
 ///
 /// # Errors
 ///
-/// Also returns an error if the entries are not sorted, or if one lacks its directory.
+/// Also returns an error if the entries are not sorted, or if one lacks its directory. Returns
+/// [`Error::Missing`] if the store lacks a file from [`SnapshotIndex::recall`].
 pub fn save_scan(
     scan: &mut Scan,
     store: &dyn ChunkStore,

@@ -42,17 +42,14 @@ pub(crate) enum ReadJob {
 /// Creates the jobs for reading files, and finds out which of them have holes.
 pub(crate) fn plan(entries: &[ScanEntry], files: &mut [UnreadFile]) -> Vec<ReadJob> {
     let mut jobs = Vec::new();
-    let (mut together, mut bytes) = (Vec::new(), 0);
+    let (mut together, mut bytes, mut last) = (Vec::new(), 0, None::<&ScanEntry>);
     for (at, file) in files.iter_mut().enumerate() {
         let entry = &entries[file.entry];
         let size = entry.state.size;
         // Compressed files also use less disk space than their size, so only the file system can
         // tell whether a file has holes.
-        let pieces = if entry.disk_bytes < size {
-            entry.open().ok().and_then(|it| data(&it, size))
-        } else {
-            None
-        };
+        let pieces = if entry.disk_bytes < size { entry.open().ok() } else { None };
+        let pieces = pieces.and_then(|opened| data_ranges(&opened, size));
         file.is_sparse = pieces.is_some();
         if file.is_sparse || size > MAX_SMALL_FILE {
             let whole = 0..size;
@@ -64,7 +61,9 @@ pub(crate) fn plan(entries: &[ScanEntry], files: &mut [UnreadFile]) -> Vec<ReadJ
             jobs.push(ReadJob::Together(vec![at]));
             continue;
         }
-        if bytes + size > SHARED_CHUNK_SIZES[1] {
+        // Files of different scans can be indexed for different times, so they share no chunk.
+        let is_apart = last.replace(entry).is_some_and(|it| !it.source.has_root_of(&entry.source));
+        if bytes + size > SHARED_CHUNK_SIZES[1] || is_apart && !together.is_empty() {
             jobs.push(ReadJob::Together(std::mem::take(&mut together)));
             bytes = 0;
         }
@@ -110,7 +109,7 @@ fn slices(file: usize, pieces: &[Range<u64>], jobs: &mut Vec<ReadJob>) {
 }
 
 /// Returns the ranges of a file that contain data, or `None` if the file has no holes.
-pub(super) fn data(opened: &File, size: u64) -> Option<Vec<Range<u64>>> {
+pub(super) fn data_ranges(opened: &File, size: u64) -> Option<Vec<Range<u64>>> {
     let mut data: Vec<Range<u64>> = Vec::new();
     let mut offset = 0;
     while offset < size {

@@ -1,21 +1,16 @@
 //! Reads the files of a scan whose content is not known, with several threads.
 
-use std::ffi::OsStr;
-use std::fs::File;
-use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::MetadataExt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use super::chunking::{MAX_SMALL_FILE, SLICE_SIZE, split_named_file};
-use super::content::{ReadPart, ReadResult, Reader, append};
+use super::content::{ReadPart, ReadResult, Reader};
 use super::plan::{self, ReadJob, UnreadFile};
 use super::roles::Role;
 use super::share;
 use super::upload::{ChunkBatch, Upload};
 use crate::index::IndexEntry;
 use crate::manifest::Segment;
-use crate::{ChunkId, ChunkStore, FileState, Options, Result, Scan, sys};
+use crate::{ChunkStore, FileState, Options, Result, Scan, sys};
 
 /// The state of content that no index may contain. No file has it.
 const UNCERTAIN: FileState = FileState { size: u64::MAX, inode: 0, mtime: (0, 0), ctime: (0, 0) };
@@ -72,41 +67,6 @@ pub(super) fn read_unknown(
         }
     }
     Ok(bytes)
-}
-
-/// Returns the [hash](crate::ScanEntry::hash) of a file called `name` that consists of the first `size`
-/// bytes of `file`.
-///
-/// # Errors
-///
-/// Returns an error if the file cannot be read.
-pub fn hash_file(name: &OsStr, file: &File, size: u64) -> std::io::Result<ChunkId> {
-    let found = file.metadata()?;
-    let may_have_holes = found.blocks().saturating_mul(512) < found.len();
-    let pieces = may_have_holes.then(|| plan::data(file, size)).flatten();
-    let (mut known, mut bytes, mut end) = (IndexEntry::default(), Vec::new(), 0);
-    if pieces.is_none() && size <= MAX_SMALL_FILE {
-        return append(file, &mut bytes, 0, size).map(|()| ChunkId::of(&bytes));
-    }
-    let whole = 0..size;
-    for piece in pieces.as_deref().unwrap_or(std::slice::from_ref(&whole)) {
-        known
-            .content
-            .extend((piece.start > end).then(|| Segment::Hole { length: piece.start - end }));
-        for offset in piece.clone().step_by(SLICE_SIZE as usize) {
-            bytes.clear();
-            append(file, &mut bytes, offset, SLICE_SIZE.min(piece.end - offset))?;
-            known.content.extend(split_named_file(name.as_bytes(), &bytes).into_iter().map(
-                |chunk| Segment::Chunk {
-                    length: chunk.len() as u32,
-                    id: ChunkId::of(&bytes[chunk]),
-                },
-            ));
-        }
-        end = piece.end;
-    }
-    known.content.extend((size > end).then(|| Segment::Hole { length: size - end }));
-    Ok(known.hash())
 }
 
 /// Reads files in parallel and uploads their chunks. Returns the parts of the files, and their size.

@@ -6,14 +6,16 @@ use super::roles::Role;
 use super::upload::Upload;
 use crate::manifest::Segment;
 use crate::scan::Source;
-use crate::{ChunkId, Options, Result, Scan, SnapshotIndex};
+use crate::{ChunkId, Error, Options, Result, Scan, SnapshotIndex};
 
 /// Sets the content of the files that have not changed since they were indexed, or since the scan
 /// was last hashed or saved. Clears that of all other files.
 pub(super) fn find_unchanged(scan: &mut Scan, index: Option<&SnapshotIndex>) {
     for entry in scan.entries.iter_mut().filter(|entry| entry.is_file()) {
         let earlier = entry.content.take().filter(|known| known.seen == entry.state);
-        if matches!(entry.source, Source::Directory(_)) {
+        if matches!(entry.source, Source::Stored) {
+            entry.content = earlier;
+        } else if matches!(entry.source, Source::Directory(_)) {
             entry.content = index
                 .and_then(|it| it.current(entry.path_bytes(), &entry.state))
                 .cloned()
@@ -68,9 +70,15 @@ pub(super) fn keep_usable(
     unusable.extend(upload.find_missing(&Vec::from_iter(ids))?);
     if !unusable.is_empty() {
         for entry in &mut scan.entries {
-            entry.content.take_if(|known| {
-                known.content.iter().filter_map(Segment::chunk).any(|id| unusable.contains(&id))
-            });
+            let content = entry.content.iter().flat_map(|known| &known.content);
+            let found = content.filter_map(Segment::chunk).find(|id| unusable.contains(id));
+            match found {
+                Some(id) if matches!(entry.source, Source::Stored) => {
+                    return Err(Error::Missing { id });
+                }
+                Some(_) => entry.content = None,
+                None => {}
+            }
         }
     }
     Ok(())

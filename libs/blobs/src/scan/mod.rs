@@ -19,7 +19,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rustix::fs::FileType;
 
-use crate::index::{FileState, IndexEntry};
+use crate::index::{FileState, IndexEntry, wait_until_settled};
 use crate::memory_budget::MemoryBudget;
 use crate::options::MAX_DEPTH;
 use crate::{ChunkId, Error, Meta, Result, sys};
@@ -90,9 +90,17 @@ pub(crate) enum Source {
     None,
     Directory(Arc<SourceDirectory>),
     Generated(Bytes),
+    /// The file no longer exists, but a store should have its chunks.
+    Stored,
 }
 
 impl Source {
+    /// Returns whether the same scan has found both entries.
+    pub fn has_root_of(&self, other: &Source) -> bool {
+        matches!((self, other), (Source::Directory(one), Source::Directory(other))
+            if Arc::ptr_eq(&one.root, &other.root))
+    }
+
     /// Returns the full path of an entry in the same directory, for messages.
     pub fn path_of(&self, name: &[u8]) -> PathBuf {
         match self {
@@ -251,6 +259,11 @@ impl Scan {
             }
             is_same
         });
+    }
+
+    /// Waits for at most a few milliseconds, so that an index can record files that were just written.
+    pub fn settle(&self) {
+        wait_until_settled(self.entries.iter().map(|entry| entry.state));
     }
 
     /// Returns the entry with this path.

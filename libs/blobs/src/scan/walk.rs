@@ -1,13 +1,13 @@
 //! Walks a directory tree with several threads, each of which lists one directory at a time.
 
 use std::ffi::{OsStr, OsString};
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::{BorrowedFd, OwnedFd};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
-use rustix::fs::{FileType, Stat, readlinkat};
+use rustix::fs::{Dir, FileType, Stat, readlinkat};
 use rustix::io::Errno;
 use tenon_limits::Limit;
 
@@ -217,11 +217,13 @@ impl<S: Selector> Walk<'_, S> {
         let xattrs =
             sys::xattrs(&handle).map_err(|error| failed("read the extended attributes", error))?;
         self.memory.charge_attributes(&xattrs)?;
-        let names = self.memory.list(&handle, |error| failed("list", error))?;
+        let mut stream = Dir::new(handle).map_err(|error| failed("list", error))?;
+        let names = self.memory.list_stream(&mut stream, |error| failed("list", error))?;
+        let handle = stream.fd().map_err(|error| failed("list", error))?;
         let count = self.entries.fetch_add(names.len(), Ordering::Relaxed) + names.len();
         Limit::count("files and directories", self.limits.entries as u64, "entries")
             .check(count as u64)?;
-        let directory = OpenDirectory { handle: handle.as_fd(), path: &source.path, names: &names };
+        let directory = OpenDirectory { handle, path: &source.path, names: &names };
         let not_selected = |error: std::io::Error| {
             error.downcast().unwrap_or_else(Error::io("select the files", &source.path_of(b"")))
         };
@@ -232,7 +234,7 @@ impl<S: Selector> Walk<'_, S> {
             if position % 1024 == 1023 {
                 self.check_cancelled()?;
             }
-            let Some(entry) = self.examine(&handle, &source, name, &mut listed)? else { continue };
+            let Some(entry) = self.examine(handle, &source, name, &mut listed)? else { continue };
             match self.selector.select(&entry, &directory, &mut state).map_err(not_selected)? {
                 Choice::Skip => listed.left_out.push(entry.path),
                 Choice::Enter(state) if entry.is_directory() => {
@@ -249,7 +251,7 @@ impl<S: Selector> Walk<'_, S> {
     /// Returns `None` for an entry that is gone or unreadable, and records it in `listed`.
     fn examine(
         &self,
-        handle: &OwnedFd,
+        handle: BorrowedFd<'_>,
         source: &Arc<SourceDirectory>,
         name: &[u8],
         listed: &mut Listed,
@@ -288,7 +290,7 @@ pub(super) fn child_path(directory: &Path, name: &[u8]) -> PathBuf {
     OsString::from_vec(join_path(directory.as_os_str().as_bytes(), name)).into()
 }
 
-fn kind_of(directory: &OwnedFd, name: &[u8], stat: &Stat) -> rustix::io::Result<ScanKind> {
+fn kind_of(directory: BorrowedFd<'_>, name: &[u8], stat: &Stat) -> rustix::io::Result<ScanKind> {
     Ok(match FileType::from_raw_mode(stat.st_mode) {
         FileType::RegularFile => ScanKind::File,
         FileType::Directory => ScanKind::Directory,
