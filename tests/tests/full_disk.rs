@@ -185,11 +185,56 @@ fn an_agent_whose_disk_a_workspace_has_filled_ends_the_run_and_takes_the_next() 
     assert!(filled.contains("has no free space, because the task wrote"), "{filled}");
 
     wait_until("the removal of the workspace", || {
-        fs::read_dir(dir.join("runs")).unwrap().next().is_none()
+        rustix::fs::statvfs(&dir).unwrap().f_bavail > 1000
     });
     fleet.run(RUN, &[]).expect(0);
     fleet.agent = None;
     drop(disk);
+}
+
+/// A run whose workspace leaves 6 MiB of a disk of 32 MiB free.
+const LARGE_WORKSPACE: &str = r"
+apiVersion: tekton.dev/v1
+kind: PipelineRun
+metadata: {name: large}
+spec:
+  workspaces: [{name: w, volumeClaimTemplate: {}}]
+  pipelineSpec:
+    workspaces: [{name: w}]
+    tasks:
+    - name: write
+      workspaces: [{name: w}]
+      taskSpec:
+        workspaces: [{name: w}]
+        steps: [{image: x, script: 'head -c 26000000 /dev/zero > $(workspaces.w.path)/large'}]
+    - name: read
+      runAfter: [write]
+      workspaces: [{name: w}]
+      taskSpec:
+        workspaces: [{name: w}]
+        steps: [{image: x, script: 'wc -c < $(workspaces.w.path)/large; exit 1'}]
+";
+
+#[test]
+fn an_agent_that_lacks_space_only_evicts_the_workspaces_that_have_a_snapshot() {
+    let mut fleet = Fleet::start(1);
+    fleet.agent.take().unwrap().end(rustix::process::Signal::TERM);
+    let dir = fleet.tenon.state_dir().join("agents/small");
+    fs::create_dir_all(&dir).unwrap();
+    let _disk = Tmpfs::on(&dir, "32m");
+    let _small = fleet.agent_with("small", &["--disk-floor-mib", "10"]);
+    fleet.until_up("small");
+    fleet.ask(&["claims", "create", "only-here", "--snapshots", "never"]).expect(0);
+    let append = || {
+        let run = "{apiVersion: tekton.dev/v1, kind: TaskRun, metadata: {generateName: t-}, spec: {\
+            workspaces: [{name: w, persistentVolumeClaim: {claimName: only-here}}], taskSpec: {\
+            workspaces: [{name: w}], steps: [{image: x, script: 'cd /workspace/w; echo x >>f; cat f'}]}}}";
+        fleet.run(run, &["-o", "json"]).expect(0).log()
+    };
+    assert_eq!(append(), ["x"]);
+    assert_eq!(fleet.run(LARGE_WORKSPACE, &["-o", "json"]).expect(5).log(), ["26000000"]);
+    wait_until("the eviction", || rustix::fs::statvfs(&dir).unwrap().f_bavail > 4096);
+    assert_eq!(append(), ["x", "x"]);
 }
 
 #[test]

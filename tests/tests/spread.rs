@@ -6,7 +6,7 @@ use std::fs;
 use serde_json::{Value, json};
 use tenon_tests::fleet::Fleet;
 use tenon_tests::process::Process;
-use tenon_tests::{CommandOutput, Tenon, finish};
+use tenon_tests::{CommandOutput, Tenon, finish, wait_until};
 
 const SEPARATE: &str = "tenon.dev/separate-workspaces";
 
@@ -112,6 +112,26 @@ fn separate_writers_use_all_agents_and_a_rerun_keeps_the_files_of_successful_row
     let again = fleet.json(&["runs", "rerun", "latest", "--from-failed"]);
     let output = fleet.ask(&["events", again["id"].as_str().unwrap(), "--follow"]).expect(0);
     assert_eq!(output.log(), ["source", "row-1 row-2 row-3 source"]);
+}
+
+#[test]
+fn the_next_run_gets_the_unchanged_files_of_the_previous_one_but_none_of_its_changes() {
+    let fleet = Fleet::start(1);
+    for name in ["kept", "edited", "removed"] {
+        fleet.tenon.file(&format!("project/{name}"), "old\n");
+    }
+    let script = "stat -c '%i %w' kept; echo * $(cat edited); echo new >edited; mv removed added";
+    let tasks = [task("change", &[], script)];
+    let mut seen = BTreeSet::new();
+    for is_separate in ["false", "true", "false"] {
+        let run = pipeline(&json!({SEPARATE: is_separate}), &tasks);
+        let log = fleet.run(&run, &["-w", "w=project", "-o", "json"]).expect(0).log();
+        assert_eq!(log[1], "edited kept removed old");
+        seen.insert(log[0].clone());
+        let runs = fleet.tenon.state_dir().join("agents/a1/runs");
+        wait_until("the end of the run", || fs::read_dir(&runs).unwrap().next().is_none());
+    }
+    assert_eq!(seen.len(), 1, "the file was written again: {seen:?}");
 }
 
 #[test]
