@@ -229,12 +229,12 @@ fn stored(fleet: &Fleet, name: &str) -> u64 {
 
 /// Returns the directories into which an agent is currently restoring a workspace.
 fn unfinished(fleet: &Fleet, agent: &str) -> Vec<PathBuf> {
-    let runs = fleet.tenon.state_dir().join("agents").join(agent).join("runs");
+    let trees = fleet.tenon.state_dir().join("agents").join(agent).join("views/trees");
     let below = |dir: &Path| -> Vec<PathBuf> {
         fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path()).collect()
     };
-    let claims = below(&runs).into_iter().flat_map(|run| below(&run.join("claims")));
-    claims.filter(|claim| claim.join(".tenon-restore-unfinished").exists()).collect()
+    // A complete tree moves to the directory of its run.
+    below(&trees).into_iter().filter(|tree| !below(&tree.join("files")).is_empty()).collect()
 }
 
 #[test]
