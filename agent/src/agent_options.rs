@@ -1,11 +1,13 @@
 //! The settings of an agent.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tenon_task::housekeeping::disk::FreeSpaceLimit;
 use tenon_task::store_waits::StoreWaits;
 use tenon_tekton::pod::HostPermission;
+use tokio::sync::RwLock;
 
 /// The settings of an agent: its name, its capacity for attempts, and its local limits.
 #[derive(Clone, Debug, Default)]
@@ -49,6 +51,8 @@ pub struct AgentOptions {
     pub span_forwarder: Option<tenon_task::step_spans::SpanForwarder>,
     /// The attempts that only wait for the store, and therefore need no slot.
     pub store_waits: StoreWaits,
+    /// Locked for reading by each attempt that has ended while its sidecars are still stopping.
+    pub stopping_sidecars: Arc<RwLock<()>>,
     /// The metrics that the agent updates.
     pub metrics: crate::AgentMetrics,
 }

@@ -94,6 +94,7 @@ async fn end(
     tokio::select! {
         outcome = &mut running => report_end(backend, workspaces, used, outcome, sink, cancel).await,
         outcome = sink.early_outcome.wait() => {
+            let _stopping = sink.stopping_sidecars.try_read();
             let reported = async {
                 report_end(backend, workspaces, used, outcome.clone(), sink, cancel).await;
                 sink.slot.release();

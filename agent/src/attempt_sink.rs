@@ -16,7 +16,7 @@ use tenon_task::record::{AttemptMasker, OutputWindow, PendingMark};
 use tenon_task::running_attempt::DirectoryCaches;
 use tenon_task::step_spans::SpanForwarder;
 use tenon_task::transfers::Patience;
-use tokio::sync::{SetOnce, mpsc, oneshot};
+use tokio::sync::{RwLock, SetOnce, mpsc, oneshot};
 
 use crate::AgentOptions;
 use crate::cluster_files::ClusterStore;
@@ -61,6 +61,8 @@ pub(crate) struct AttemptSink {
     pub(crate) comparison: OnceLock<Option<Comparison>>,
     /// The outcome of an attempt that has ended before its sidecars.
     pub(crate) early_outcome: SetOnce<ended::Outcome>,
+    /// See [`AgentOptions::stopping_sidecars`].
+    pub(crate) stopping_sidecars: Arc<RwLock<()>>,
     /// The value of `Ended.inputs`.
     inputs_use: Mutex<Option<InputsUse>>,
     output_window: OutputWindow,
@@ -85,6 +87,7 @@ impl AttemptSink {
             caches: None,
             comparison: OnceLock::new(),
             early_outcome: SetOnce::new(),
+            stopping_sidecars: Arc::default(),
             inputs_use,
             output_window: OutputWindow::default(),
             credentials,
@@ -108,7 +111,9 @@ impl AttemptSink {
     pub(crate) fn with_services(self, options: &AgentOptions) -> AttemptSink {
         let span_forwarder = options.span_forwarder.clone();
         let slot = Slot::new(options.store_waits.clone());
-        AttemptSink { credentials: options.credentials.clone(), span_forwarder, slot, ..self }
+        let (credentials, stopping_sidecars) =
+            (options.credentials.clone(), options.stopping_sidecars.clone());
+        AttemptSink { credentials, span_forwarder, slot, stopping_sidecars, ..self }
     }
 
     /// Makes the output of the attempt's steps wait for room in the agent's window.

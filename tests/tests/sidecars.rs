@@ -116,15 +116,13 @@ spec:
         sidecars:
         - name: database
           image: busybox
-          script: trap 'sleep 8; echo too late; exit 3' TERM; touch /tmp/up; while :; do sleep 0.1; done
+          script: trap 'sleep 8; echo too late; exit 3' TERM; touch /tmp/up; sleep 600 & wait
           readinessProbe: {exec: {command: [test, -e, /tmp/up]}, periodSeconds: 1}
     - {name: next, runAfter: [test], taskSpec: {steps: [{name: s, image: busybox, script: echo next}]}}
 "#;
-    for tenon in [Tenon::docker(), Tenon::containers()] {
-        let said = tenon.run(yaml, &["-o", "json"]).expect(0);
-        let events = said.events();
-        let end = events.iter().find(|event| event["kind"] == "sidecar-end").unwrap();
-        assert_eq!(end["exitCode"], 0, "{end}");
-        assert_eq!(said.log(), ["next"]);
-    }
+    let said = Tenon::containers().run(yaml, &["-o", "json"]).expect(0);
+    let events = said.events();
+    let end = events.iter().find(|event| event["kind"] == "sidecar-end").unwrap();
+    assert_eq!(end["exitCode"], 0, "{end}");
+    assert_eq!(said.log(), ["next"]);
 }

@@ -16,6 +16,7 @@ use super::shared_containers::backend_indexes;
 use super::slow_sidecars::SIDECAR_WAIT;
 use super::{ContainerEvent, Containers, Signal};
 use crate::failure::Failure;
+use crate::host_proxy::HostProxy;
 use crate::pod::{ContainerPlan, PodPlan, PodRefusal};
 use crate::record::{self, AttemptMasker, Mark, Pace, RecordEvent, RecordFile, RecordFollower};
 use crate::running_attempt::Attempt;
@@ -40,13 +41,14 @@ pub(super) async fn run_containers<C: Containers>(
     containers: &C,
     plan: &PodPlan,
     masker: AttemptMasker,
+    proxy: Option<&HostProxy>,
     marks: &BTreeMap<u32, Mark>,
     started: Vec<bool>,
 ) -> Result<(), Failure> {
     let mut drive = ContainerLoop::new(containers, plan, masker, marks, &started)?;
     let ran = match drive.run(plan).await {
         Ok(()) if drive.has_left_sidecars => {
-            let ended = super::end_early(containers, plan, drive.masker.clone());
+            let ended = super::end_early(containers, plan, drive.masker.clone(), proxy);
             // After an error, the backend kills the sidecars when it removes the containers.
             let _ = tokio::join!(ended, drive.wait_for_sidecars());
             return Ok(());

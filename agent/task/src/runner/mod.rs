@@ -155,10 +155,12 @@ async fn begin<C: Containers>(
     }
     let proxy = HostProxy::start(&*containers, plan).await?;
     let ran = tokio::select! {
-        ran = create_and_run(containers, plan, masker.clone()) => ran,
+        ran = create_and_run(containers, plan, masker.clone(), proxy.as_ref()) => ran,
         never = tokens.keep_renewing(&plan.token_files, false) => match never {},
     };
-    if let Some(proxy) = proxy {
+    if let Some(proxy) = proxy
+        && containers.attempt().early_outcome.get().is_none()
+    {
         proxy.report(containers.attempt(), plan, &masker).await;
     }
     plan.secrets.extend(masker.late_values());
@@ -206,6 +208,7 @@ async fn create_and_run<C: Containers>(
     containers: &mut C,
     plan: &PodPlan,
     masker: AttemptMasker,
+    proxy: Option<&HostProxy>,
 ) -> Result<(), Failure> {
     let of_backend = containers.prepare(&backend_plan(plan)).await?;
     let attempt = containers.attempt();
@@ -222,7 +225,7 @@ async fn create_and_run<C: Containers>(
     }
     containers.create(&backend_plan(plan), of_backend).await?;
     let started = vec![false; plan.containers().count()];
-    event_loop::run_containers(containers, plan, masker, &BTreeMap::new(), started).await
+    event_loop::run_containers(containers, plan, masker, proxy, &BTreeMap::new(), started).await
 }
 
 /// Returns the properties of this machine that are needed to plan an attempt's containers.
@@ -263,9 +266,12 @@ async fn resume<C: Containers>(
     let ran = if (0..plan.containers().count()).all(|index| mark::of(marks, index).end_reported) {
         clean_copy::check_after_restart(containers.attempt())
     } else {
-        find_and_run(containers, plan, saved.of_backend, marks, (&masker, &tokens)).await
+        find_and_run(containers, plan, saved.of_backend, marks, (&masker, &tokens, proxy.as_ref()))
+            .await
     };
-    if let Some(proxy) = proxy {
+    if let Some(proxy) = proxy
+        && containers.attempt().early_outcome.get().is_none()
+    {
         proxy.report(containers.attempt(), plan, &masker).await;
     }
     plan.secrets.extend(masker.late_values());
@@ -277,7 +283,7 @@ async fn find_and_run<C: Containers>(
     plan: &mut PodPlan,
     of_backend: C::Saved,
     marks: &BTreeMap<u32, Mark>,
-    (masker, tokens): (&AttemptMasker, &TokenWriter),
+    (masker, tokens, proxy): (&AttemptMasker, &TokenWriter, Option<&HostProxy>),
 ) -> Result<(), Failure> {
     let attempt = containers.attempt();
     let forwarder = attempt.sink.span_forwarder();
@@ -287,7 +293,7 @@ async fn find_and_run<C: Containers>(
     let started = containers.find(&backend_plan(plan), of_backend).await?;
     clean_copy::check_after_restart(containers.attempt())?;
     tokio::select! {
-        ran = event_loop::run_containers(containers, plan, masker.clone(), marks, started) => ran,
+        ran = event_loop::run_containers(containers, plan, masker.clone(), proxy, marks, started) => ran,
         never = tokens.keep_renewing(&plan.token_files, true) => match never {},
     }
 }
@@ -328,7 +334,15 @@ async fn end<C: Containers>(
 }
 
 /// Gives the agent the outcome of an attempt whose sidecars are still shutting down.
-async fn end_early<C: Containers>(containers: &C, plan: &PodPlan, masker: AttemptMasker) {
+async fn end_early<C: Containers>(
+    containers: &C,
+    plan: &PodPlan,
+    masker: AttemptMasker,
+    proxy: Option<&HostProxy>,
+) {
+    if let Some(proxy) = proxy {
+        proxy.report(containers.attempt(), plan, &masker).await;
+    }
     let mut plan = plan.clone();
     plan.secrets.extend(masker.late_values());
     let (reports, saved) = report_files(containers, &plan, true).await;

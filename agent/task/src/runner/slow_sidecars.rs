@@ -29,8 +29,9 @@ fn is_independent(sidecar: &ContainerPlan, plan: &PodPlan, dir: &PodDir) -> bool
             && (bind.target.starts_with("/tekton/") || bind.source.starts_with(dir.private()))
             || is_own && !is_of_step(bind)
     };
-    // The proxy ends with the task, and the ports of the machine must be free for the next one.
-    plan.limited_network.is_none() && !plan.host_network && sidecar.binds.iter().all(is_harmless)
+    let records_hosts = plan.limited_network.as_ref().is_some_and(|it| it.limits.is_recording);
+    // The ports of the machine must be free for the next task.
+    !records_hosts && !plan.host_network && sidecar.binds.iter().all(is_harmless)
 }
 
 impl<C: Containers> ContainerLoop<'_, C> {

@@ -45,7 +45,7 @@ pub(super) async fn collect_garbage(state_dir: &Path, is_quiet: bool) {
     }
 }
 
-async fn with_note<T>(work: impl Future<Output = T>, note: &str, is_quiet: bool) -> T {
+pub(super) async fn with_note<T>(work: impl Future<Output = T>, note: &str, is_quiet: bool) -> T {
     let mut work = std::pin::pin!(work);
     if let Ok(result) = tokio::time::timeout(NOTE_DELAY, &mut work).await {
         return result;

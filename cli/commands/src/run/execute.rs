@@ -23,7 +23,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::backend::{self, BackendConfig};
-use super::cached_directories::{collect_garbage, wait_for_saves};
+use super::cached_directories::{collect_garbage, wait_for_saves, with_note};
 use super::display::{ProgressSource, RunDisplay, start_display};
 use super::external_requests::ExternalRequests;
 use super::failure_hints::find_hints;
@@ -126,6 +126,7 @@ async fn run_all(settings: &RunSettings, mut prepared: Vec<PreparedRun>) -> Resu
         incarnation: random::new_id().to_string(),
         ..AgentOptions::default()
     };
+    let stopping_sidecars = agent.stopping_sidecars.clone();
     let lender = Arc::clone(&backend);
     let mut agents = JoinSet::new();
     // The cleanup after dead processes happens in parallel, because it does not affect new runs.
@@ -162,6 +163,13 @@ async fn run_all(settings: &RunSettings, mut prepared: Vec<PreparedRun>) -> Resu
     };
     let result = session.run_all(prepared).await;
     wait_for_saves(&session.local, &mut session.signals, settings.args.quiet).await;
+    if !session.signals.any() {
+        let note = "waiting for sidecars to stop; Ctrl-C kills them";
+        tokio::select! {
+            _ = with_note(stopping_sidecars.write(), note, settings.args.quiet) => {}
+            _ = session.signals.next() => {}
+        }
+    }
     let closed = session.local.close().await.map_err(coordinator_failure);
     // The channel to the agent is closed now. The agent then stops the remaining steps and cleans
     // up.
