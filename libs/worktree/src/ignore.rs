@@ -35,6 +35,22 @@ struct DirectoryRules {
     is_ignored: bool,
 }
 
+/// The entries of a directory that its repository tracks. Several threads can ask without a lock.
+pub struct TrackedFiles(Option<(Arc<Repository>, PathBuf)>);
+
+impl TrackedFiles {
+    /// Returns whether the repository tracks the file at this relative path, or a file below it.
+    pub fn contains(&self, path: &Path) -> bool {
+        self.0.as_ref().is_some_and(|(repository, prefix)| {
+            if prefix.as_os_str().is_empty() {
+                repository.tracks(path)
+            } else {
+                repository.tracks(&prefix.join(path))
+            }
+        })
+    }
+}
+
 impl Default for IgnoreRules {
     fn default() -> IgnoreRules {
         IgnoreRules::new(Scope::Machine)
@@ -64,8 +80,16 @@ impl IgnoreRules {
     }
 
     /// Returns the repository that contains a directory.
-    pub(crate) fn find_repository(&mut self, directory: &Path) -> Option<Arc<Repository>> {
+    fn find_repository(&mut self, directory: &Path) -> Option<Arc<Repository>> {
         self.rules_for(directory).repository.clone()
+    }
+
+    /// Returns the tracked entries of a directory, without those of the repositories in it.
+    pub fn tracked_files(&mut self, directory: &Path) -> TrackedFiles {
+        TrackedFiles(self.find_repository(directory).and_then(|repository| {
+            let prefix = directory.strip_prefix(&repository.root).ok()?.to_owned();
+            Some((repository, prefix))
+        }))
     }
 
     /// Returns whether a path is a tracked file or a submodule.

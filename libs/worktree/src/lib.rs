@@ -24,7 +24,7 @@ pub use clean_copy::{CleanFiles, CleanRules, select_repository, tracked_list};
 pub use config::GitConfig;
 pub use directories::{GitDirectories, Scope};
 pub use entry_list::CopyLimits;
-pub use ignore::IgnoreRules;
+pub use ignore::{IgnoreRules, TrackedFiles};
 pub use index_times::{TimeChange, read_index_times, update_index_times};
 pub use objects::check_objects;
 pub use old_copier::{CleanCopy, CopiedFiles, Copier};

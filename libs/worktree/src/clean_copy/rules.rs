@@ -4,15 +4,14 @@ use std::collections::BTreeSet;
 use std::io::{self, Read as _};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use tenon_blobs::{Meta, Scan, ScanEntry, ScanKind};
 use tenon_confined::ConfinedDir;
 
 use super::{EXCLUDES_WARNING, LFS_WARNING, SUBMODULE_WARNING};
 use crate::entry_list::unless_missing;
-use crate::repository::Repository;
-use crate::{CopyLimits, IgnoreRules, Scope};
+use crate::{CopyLimits, IgnoreRules, Scope, TrackedFiles};
 
 /// The file that lists the tracked files of a copy without `.git`, with a null byte after each path.
 pub(crate) const TRACKED_LIST: &str = ".tenon-tracked";
@@ -28,8 +27,8 @@ pub struct CleanRules {
     source: PathBuf,
     root: ConfinedDir,
     ignored: Mutex<IgnoreRules>,
-    /// The files that the top directory's repository tracks, and the path of this directory in it.
-    tracked: Option<(Arc<Repository>, PathBuf)>,
+    /// Answers for most entries.
+    tracked: TrackedFiles,
     has_repository: bool,
     /// In a checkout on a cluster, submodules and LFS files are only missing on request.
     is_local: bool,
@@ -44,10 +43,7 @@ impl CleanRules {
         let listed = listed.take(CopyLimits::default().entries).map(<[u8]>::to_vec).collect();
         let mut ignored = IgnoreRules::new(scope.clone());
         let has_repository = ignored.add_top_directory_with_files(source, listed);
-        let tracked = ignored.find_repository(source).and_then(|repository| {
-            let prefix = source.strip_prefix(&repository.root).ok()?.to_owned();
-            Some((repository, prefix))
-        });
+        let tracked = ignored.tracked_files(source);
         Ok(CleanRules {
             source: source.to_owned(),
             root,
@@ -70,7 +66,7 @@ impl CleanRules {
         if path == TRACKED_LIST || path == EXCHANGE_DIRECTORY {
             return true;
         }
-        if entry.name() == ".git" || self.is_tracked_at_top(&entry.path) {
+        if entry.name() == ".git" || self.tracked.contains(&entry.path) {
             return false;
         }
         let source = self.source.join(path);
@@ -118,17 +114,6 @@ impl CleanRules {
         warnings.extend(ignored.has_unread_excludes().then_some(EXCLUDES_WARNING));
         warnings.extend((self.is_local && has_lfs_pointers(scan)).then_some(LFS_WARNING));
         Ok(warnings)
-    }
-
-    /// Answers for most entries, and needs no lock.
-    fn is_tracked_at_top(&self, path: &Path) -> bool {
-        self.tracked.as_ref().is_some_and(|(repository, prefix)| {
-            if prefix.as_os_str().is_empty() {
-                repository.tracks(path)
-            } else {
-                repository.tracks(&prefix.join(path))
-            }
-        })
     }
 
     /// Returns whether a package manager or a compiler has certainly created a directory.
