@@ -6,7 +6,7 @@ use std::process::Command;
 
 use bollard::models::{ContainerCreateBody, Mount, MountBindOptions};
 use futures_util::future::join_all;
-use tenon_entrypoint::lent::{GROUP, GROUP_VARIABLE};
+use tenon_entrypoint::lent::{GROUP, GROUP_VARIABLE, log_path};
 use tenon_task::backend::Sink;
 use tenon_task::directories::user;
 use tenon_task::entrypoint_binary;
@@ -28,6 +28,8 @@ const DIRECTORY_MOUNT: &str = "/tekton/lent";
 /// The mount point, inside the helper container, of the file that records the directory's original
 /// state.
 const RECORD_MOUNT: &str = "/tekton/note";
+/// The result of [`log_path`] for [`RECORD_MOUNT`].
+const LOG_MOUNT: &str = "/tekton/note.changes";
 
 impl DockerBackend {
     /// Records the owners of the files in the user's directories, before the steps of a run use the
@@ -160,12 +162,19 @@ pub async fn share_directory(
 }
 
 /// Returns the mounts of a helper container that changes the directory `path`.
+#[expect(clippy::disallowed_methods, reason = "no container of a task mounts the records")]
 fn helper_mounts(file_access: &FileAccess, path: &Path, record_path: &Path) -> Vec<Mount> {
     let mut directory = helper::bind(&file_access.map(path), DIRECTORY_MOUNT, false);
     // Do not change file systems that are mounted below the directory.
     directory.bind_options =
         Some(MountBindOptions { non_recursive: Some(true), ..MountBindOptions::default() });
-    vec![directory, helper::bind(&file_access.map(record_path), RECORD_MOUNT, true)]
+    let mut mounts =
+        vec![directory, helper::bind(&file_access.map(record_path), RECORD_MOUNT, true)];
+    let log = log_path(record_path);
+    if log.exists() {
+        mounts.push(helper::bind(&file_access.map(&log), LOG_MOUNT, false));
+    }
+    mounts
 }
 
 /// Returns the ID of the user that runs a container, or `None` if the image specifies the user by

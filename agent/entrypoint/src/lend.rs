@@ -24,7 +24,7 @@ use std::sync::{Mutex, OnceLock, PoisonError};
 
 use tenon_confined::{ConfinedDir, descriptor_path};
 use tenon_entrypoint::access_list::AccessList;
-use tenon_entrypoint::lent::{FoundFile, LentDirectory, is_owned_by, walk};
+use tenon_entrypoint::lent::{ChangeLog, FoundFile, LentDirectory, is_owned_by, walk};
 
 use self::access_list::STEPS_GROUP;
 pub use self::private_files::{close_private, open_private};
@@ -33,14 +33,19 @@ use crate::sys;
 /// Lets steps that run as other users work in a directory, by granting their group the owner's
 /// permissions. `note` is the file that records the directory's original state.
 pub fn lend(directory: &Path, note: &Path) -> ExitCode {
-    report_result(directory, change_recorded(directory, note, grant_all))
+    let log = ChangeLog::open(note);
+    let lent =
+        change_recorded(directory, note, |path, lent, user| grant_all(path, lent, user, &log));
+    report_result(directory, lent)
 }
 
 /// Revokes the steps' access to a directory, and transfers all files they created to the host user.
 /// `note` is the file that records the directory's original state.
 pub fn take_back(directory: &Path, note: &Path) -> ExitCode {
-    let taken =
-        change_recorded(directory, note, |path, lent, user| TakeBack::new(path, lent, user)?.run());
+    let log = ChangeLog::open(note);
+    let taken = change_recorded(directory, note, |path, lent, user| {
+        TakeBack::new(path, lent, user)?.run(&log)
+    });
     report_result(directory, taken)
 }
 
@@ -149,9 +154,14 @@ fn to_c_path(path: &Path) -> io::Result<CString> {
     Ok(CString::new(path.as_os_str().as_bytes())?)
 }
 
-fn grant_all(directory: &Path, lent: &LentDirectory, user: &Metadata) -> io::Result<()> {
+fn grant_all(
+    directory: &Path,
+    lent: &LentDirectory,
+    user: &Metadata,
+    log: &ChangeLog,
+) -> io::Result<()> {
     let top = fs::metadata(directory)?;
-    grant_access(&to_c_path(directory)?, &top)?;
+    grant_access(&to_c_path(directory)?, &top, log)?;
     change_files(directory, &|file, path| {
         let meta = file.metadata;
         if lent.others.has(meta) || !is_owned_by(meta, &top, user.uid()) {
@@ -159,31 +169,33 @@ fn grant_all(directory: &Path, lent: &LentDirectory, user: &Metadata) -> io::Res
         }
         // A file with several names can also have a name outside of the directory.
         if meta.is_dir() || meta.is_file() && meta.nlink() == 1 {
-            grant_access(path, meta)?;
+            grant_access(path, meta, log)?;
         }
         Ok(true)
     })
 }
 
-fn grant_access(path: &CStr, meta: &Metadata) -> io::Result<()> {
+fn grant_access(path: &CStr, meta: &Metadata, log: &ChangeLog) -> io::Result<()> {
     // An existing ACL is from an earlier call or from the user, and is kept.
     if shared_mode(meta.mode()) == meta.mode() || access_list::read(path)?.is_some() {
         return Ok(());
     }
-    set_list(path, meta, &AccessList::with_delegate(meta.mode(), *STEPS_GROUP))
+    set_list(path, meta, &AccessList::with_delegate(meta.mode(), *STEPS_GROUP), log)
 }
 
-fn revoke_access(path: &CStr, meta: &Metadata) -> io::Result<()> {
+fn revoke_access(path: &CStr, meta: &Metadata, log: &ChangeLog) -> io::Result<()> {
     let original = access_list::read(path)?.and_then(|list| list.without(*STEPS_GROUP));
-    original.map_or(Ok(()), |original| set_list(path, meta, &original))
+    original.map_or(Ok(()), |original| set_list(path, meta, &original, log))
 }
 
-fn set_list(path: &CStr, meta: &Metadata, list: &AccessList) -> io::Result<()> {
+fn set_list(path: &CStr, meta: &Metadata, list: &AccessList, log: &ChangeLog) -> io::Result<()> {
     // The kernel clears this bit if the user is neither root nor a member of the file's group.
     if meta.mode() & libc::S_ISGID != 0 && !is_root() {
         return Err(io::ErrorKind::PermissionDenied.into());
     }
-    access_list::write(path, list)
+    access_list::write(path, list)?;
+    log.add(Path::new(OsStr::from_bytes(path.to_bytes())), meta, list);
+    Ok(())
 }
 
 /// Returns a file mode in which the group and others also have the permissions of the owner.
@@ -238,22 +250,22 @@ impl<'a> TakeBack<'a> {
         Ok(Self { directory, lent, top, user, linked: Mutex::default() })
     }
 
-    fn run(self) -> io::Result<()> {
+    fn run(self, log: &ChangeLog) -> io::Result<()> {
         let restored = change_files(self.directory, &|file, path| {
             if self.lent.others.has(file.metadata) {
                 return Ok(false);
             }
-            self.restore(path, file.metadata).map(|()| true)
+            self.restore(path, file.metadata, log).map(|()| true)
         });
         if self.lent.open {
-            revoke_access(&to_c_path(self.directory)?, &self.top)?;
+            revoke_access(&to_c_path(self.directory)?, &self.top, log)?;
         }
         restored
     }
 
-    fn restore(&self, path: &CStr, meta: &Metadata) -> io::Result<()> {
+    fn restore(&self, path: &CStr, meta: &Metadata, log: &ChangeLog) -> io::Result<()> {
         if self.lent.open && !meta.is_symlink() {
-            revoke_access(path, meta)?;
+            revoke_access(path, meta, log)?;
         }
         if is_owned_by(meta, &self.top, self.user.uid()) || is_device(meta) {
             return Ok(());
@@ -336,8 +348,8 @@ mod tests {
         let lent = LentDirectory { open: true, ..LentDirectory::look(&dir, "", 1000).unwrap() };
 
         let user = fs::metadata(path("README")).unwrap();
-        grant_all(&dir, &lent, &user).unwrap();
-        grant_all(&dir, &lent, &user).unwrap();
+        grant_all(&dir, &lent, &user, &ChangeLog::default()).unwrap();
+        grant_all(&dir, &lent, &user, &ChangeLog::default()).unwrap();
         assert_eq!(is(&path("README")), (1000, 100, 0o660));
         // Create the files of the steps: root creates a closed directory, hard links and symbolic
         // links. Another user creates a file.
@@ -352,7 +364,7 @@ mod tests {
         fs::write(path("of-another"), "").unwrap();
         lchown(path("of-another"), Some(65532), Some(65532)).unwrap();
         for _ in 0..2 {
-            TakeBack::new(&dir, &lent, &user).unwrap().run().unwrap();
+            TakeBack::new(&dir, &lent, &user).unwrap().run(&ChangeLog::default()).unwrap();
         }
         let after = ["", "src", "README", "data", "data/table", "shared"].map(|it| is(&path(it)));
         assert_eq!(after, before);

@@ -5,6 +5,7 @@
 //! their contents are excluded as well. User IDs are not stored, because they can be different in a
 //! container.
 
+mod changes;
 mod walk;
 
 use std::collections::HashMap;
@@ -18,6 +19,7 @@ use std::time::UNIX_EPOCH;
 
 use tenon_confined::{ConfinedDir, descriptor_path};
 
+pub use self::changes::{ChangeLog, ListChange, log_path};
 pub use self::walk::{FoundFile, walk};
 use crate::wire::{DecodeError, Decoder, Encoder};
 

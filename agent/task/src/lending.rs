@@ -15,7 +15,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use tenon_entrypoint::lent::{FilesOfOthers, LentDirectory};
+use tenon_blobs::{AttributeChange, IndexDirectory};
+use tenon_entrypoint::access_list::ATTRIBUTE;
+use tenon_entrypoint::lent::{FilesOfOthers, LentDirectory, ListChange, log_path};
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 
@@ -64,6 +66,9 @@ pub struct LentDirectories {
     borrower: Owner,
     /// The path of each record file, and the original state of the directory that it describes.
     lent: Mutex<Vec<(PathBuf, LentDirectory)>>,
+    /// The directories that are recorded before the next container is created.
+    unrecorded: Mutex<Vec<PathBuf>>,
+    indexes: IndexDirectory,
     pub(crate) readers: Mutex<Readers>,
 }
 
@@ -71,12 +76,17 @@ impl LentDirectories {
     /// Creates an empty list of directories shared with steps.
     pub fn new(options: &BackendOptions) -> LentDirectories {
         let records_dir = options.data_dir.join("lent");
-        let (lent, readers) = Default::default();
-        LentDirectories { records_dir, borrower: options.owner.clone(), lent, readers }
+        let (lent, unrecorded, readers) = Default::default();
+        let (borrower, indexes) =
+            (options.owner.clone(), IndexDirectory::of_agent(&options.data_dir));
+        LentDirectories { records_dir, borrower, lent, unrecorded, indexes, readers }
     }
 
     /// Returns the files in a directory that belonged to other users before the steps started.
     pub(crate) async fn files_of_others(&self, directory: &Path) -> FilesOfOthers {
+        if let Err(error) = self.record_owners().await {
+            tracing::warn!(cause = error.message, "cannot record the owners of files");
+        }
         let all = self.lent.lock().await;
         let found = all.iter().find(|(_, lent)| directory.starts_with(&lent.path));
         found.map(|(_, lent)| lent.others.clone()).unwrap_or_default()
@@ -105,7 +115,7 @@ impl LentDirectories {
     }
 
     /// Records the owners of the files in the user's directories, before the steps of a run use the
-    /// directories.
+    /// directories. A local run only does this for its first container, because it may need none.
     pub async fn record_directories(
         &self,
         helper: &impl OwnershipHelper,
@@ -115,21 +125,42 @@ impl LentDirectories {
             return Ok(());
         }
         self.restore_ownership(helper, false).await?;
+        self.unrecorded.lock().await.extend(directories);
+        if self.borrower.is_agent() { self.record_owners().await } else { Ok(()) }
+    }
+
+    /// Completes [`Self::record_directories`]. Must end before a container of a task is created.
+    pub async fn before_containers(&self, sink: &dyn Sink) {
+        if let Err(BackendError { message, .. }) = self.record_owners().await {
+            let note =
+                format!("warning: files that steps create may belong to another user: {message}");
+            sink.note(&note).await;
+        }
+    }
+
+    async fn record_owners(&self) -> Result<(), BackendError> {
+        // The lock makes other tasks wait. The list stays if this task is cancelled meanwhile.
+        let mut unrecorded = self.unrecorded.lock().await;
+        if unrecorded.is_empty() {
+            return Ok(());
+        }
+        let directories = unrecorded.clone();
         let (records_dir, borrower) = (self.records_dir.clone(), self.borrower.name());
         let mut mine = self.lent.lock().await;
-        let lent = blocking(move || {
+        let found = blocking(move || {
             make_dir(&records_dir, 0o700)?;
-            let _lock = lock_records(&records_dir)?;
-            let mut lent = Vec::new();
-            for directory in directories {
-                let record_path = records_dir.join(unique_number());
-                let known = LentDirectory::look(&directory, &borrower, user())?;
-                write_record(&record_path, &known)?;
-                lent.push((record_path, known));
-            }
-            Ok(lent)
+            let lock = lock_records(&records_dir)?;
+            let found = directories.iter().map(|it| LentDirectory::look(it, &borrower, user()));
+            Ok((lock, found.collect::<io::Result<Vec<_>>>()?))
         });
-        mine.extend(lent.await?);
+        let found = found.await;
+        unrecorded.clear();
+        let (_lock, found) = found?;
+        for lent in found {
+            let record_path = self.records_dir.join(unique_number());
+            write_record(&record_path, &lent).map_err(|error| check_failed(&error))?;
+            mine.push((record_path, lent));
+        }
         Ok(())
     }
 
@@ -177,7 +208,7 @@ impl LentDirectories {
             if std::mem::replace(&mut lent.open, true) {
                 continue;
             }
-            let opened = run_pinned(helper, "lend", lent, record_path).await;
+            let opened = self.change_access(helper, "lend", lent, record_path).await;
             if opened != Ok(true) {
                 let why = opened.err().unwrap_or_else(|| UNSUPPORTED.to_owned());
                 sink.note(&format!("{NO_ACCESS}: {}: {why}", lent.path.display())).await;
@@ -193,6 +224,7 @@ impl LentDirectories {
         helper: &H,
         directory: &Path,
     ) -> Result<(), BackendError> {
+        self.unrecorded.lock().await.retain(|path| path != directory);
         let (records_dir, directory) = (self.records_dir.clone(), directory.to_owned());
         if !records_dir.is_dir() {
             return Ok(());
@@ -218,6 +250,9 @@ impl LentDirectories {
         helper: &H,
         is_over: bool,
     ) -> Result<(), BackendError> {
+        if is_over {
+            self.unrecorded.lock().await.clear();
+        }
         let records_dir = self.records_dir.clone();
         if !records_dir.is_dir() {
             return Ok(());
@@ -249,15 +284,42 @@ impl LentDirectories {
                 has_left => has_left,
             });
             if has_left.await? {
-                let helped = run_pinned(helper, "take-back", &mut lent, &record_path).await;
+                let helped = self.change_access(helper, "take-back", &mut lent, &record_path).await;
                 if !helped.map_err(|why| failed::<H>(&path, &why))? {
                     first_error.get_or_insert(failed::<H>(&path, &UNSUPPORTED));
                 }
             }
             // If the helper has failed once, it would fail again.
             let _ = fs::remove_file(&record_path);
+            let _ = fs::remove_file(log_path(&record_path));
         }
         first_error.map_or(Ok(()), Err)
+    }
+
+    /// Runs `lend` or `take-back`. The indexes of the directory keep the files that only it has changed.
+    async fn change_access(
+        &self,
+        helper: &impl OwnershipHelper,
+        what: &str,
+        lent: &mut LentDirectory,
+        record_path: &Path,
+    ) -> Result<bool, String> {
+        let log = log_path(record_path);
+        // Without the log, the files are only read again.
+        let _ = fs::write(&log, "");
+        let helped = run_pinned(helper, what, lent, record_path).await;
+        let (indexes, directory) = (self.indexes.clone(), lent.path.clone());
+        let _ = blocking(move || {
+            let bytes = fs::read(&log)?;
+            fs::remove_file(&log)?;
+            let changes = ListChange::decode_all(&bytes).map(|change| {
+                let ListChange { inode, before, after, list } = change;
+                AttributeChange { inode, before, after, name: ATTRIBUTE.to_bytes(), value: list }
+            });
+            indexes.accept(&directory, &Vec::from_iter(changes)).map_err(io::Error::other)
+        })
+        .await;
+        helped
     }
 }
 
@@ -283,10 +345,12 @@ pub async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> Result<T, BackendError> {
     let done = spawn_blocking(work).await.unwrap_or_else(|error| Err(io::Error::other(error)));
-    done.map_err(|error| BackendError {
-        code: codes::AGENT_LENT_DIRECTORY,
-        message: format!("cannot check the ownership of files: {error}"),
-    })
+    done.map_err(|error| check_failed(&error))
+}
+
+fn check_failed(error: &io::Error) -> BackendError {
+    let message = format!("cannot check the ownership of files: {error}");
+    BackendError { code: codes::AGENT_LENT_DIRECTORY, message }
 }
 
 /// Locks the files that record the directories' original state against changes by other processes.

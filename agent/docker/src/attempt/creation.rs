@@ -197,6 +197,7 @@ impl DockerContainers<'_> {
             }
             bodies.push((self.name(&one.container), body));
         }
+        self.backend.lending.before_containers(self.attempt.sink).await;
         self.backend.apply_fs_group(plan, self.attempt.sink).await;
         let to_make = bodies.iter_mut().map(|(_, body)| body);
         let borrowers = self.backend.add_borrowers(plan, images, to_make).await;

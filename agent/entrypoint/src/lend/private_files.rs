@@ -9,6 +9,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use tenon_entrypoint::access_list::AccessList;
+use tenon_entrypoint::lent::ChangeLog;
 use tenon_entrypoint::private_access::Reader;
 
 use super::{access_list, change_files, change_recorded, report_result, set_list, to_c_path};
@@ -20,7 +21,7 @@ pub fn open_private(directory: &Path, note: &Path) -> ExitCode {
         if reader.can_read(file.mode()) || access_list::read(path)?.is_some() {
             return Ok(());
         }
-        set_list(path, file, &reader.grant(file.mode()))
+        set_list(path, file, &reader.grant(file.mode()), &ChangeLog::default())
     })
 }
 
@@ -28,7 +29,9 @@ pub fn open_private(directory: &Path, note: &Path) -> ExitCode {
 pub fn close_private(directory: &Path, note: &Path) -> ExitCode {
     change_all(directory, note, |path, file, reader| {
         let original = access_list::read(path)?.and_then(|list| reader.original_mode(&list));
-        original.map_or(Ok(()), |mode| set_list(path, file, &AccessList::from_mode(mode)))
+        original.map_or(Ok(()), |mode| {
+            set_list(path, file, &AccessList::from_mode(mode), &ChangeLog::default())
+        })
     })
 }
 

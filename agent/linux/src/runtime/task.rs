@@ -124,6 +124,7 @@ impl Runtime {
         plan: &PodPlan,
         images: Vec<ContainerImage>,
     ) -> Result<PreparedTask, Failure> {
+        self.lending.before_containers(attempt.sink).await;
         if let Some(grouped) = &plan.fs_group {
             self.apply_fs_group(grouped, attempt.sink).await?;
         }

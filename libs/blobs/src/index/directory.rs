@@ -55,7 +55,8 @@ impl IndexDirectory {
     ///
     /// Returns an error if a file cannot be written.
     pub fn accept(&self, key: &Path, changes: &[AttributeChange<'_>]) -> Result<()> {
-        let Ok(files) = std::fs::read_dir(&self.path) else { return Ok(()) };
+        let files = std::fs::read_dir(&self.path).ok().filter(|_| !changes.is_empty());
+        let Some(files) = files else { return Ok(()) };
         let changes: HashMap<_, _> = changes.iter().map(|change| (change.inode, change)).collect();
         let (_lock, name) = (self.lock()?, name_of(key));
         let files: Vec<PathBuf> = files.flatten().map(|file| file.path()).collect();
