@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use tenon_blobs::{Inventory, LocalStore, SnapshotIndex};
+use tenon_blobs::{Inventory, LocalStore};
 use tenon_engine::RunId;
 use tokio::sync::oneshot;
 
@@ -82,7 +82,8 @@ impl SavedState {
             super::check_bound_directory(path)?;
             let before = Arc::new(Inventory::of_snapshot(saved.id, &saved.description)?);
             let scope = ScanScope::of_snapshot(&before, "");
-            let after = scope.scan(path, state_dir, Some(&saved.index), cancel)?;
+            // The stored index also knows the changes that gave steps access to the files.
+            let after = scope.scan(path, state_dir, Some(&self.store.index(path)), cancel)?;
             let end = EntryStates::changed(&before, &after);
             directory.changes = Some(ChangeCounts::count(&before, &end, &directory.ignored));
             directory.end = Some(end);
@@ -122,9 +123,9 @@ pub fn count_changes(
         let Ok(snapshot) = directory.snapshot.parse() else { continue };
         super::check_bound_directory(&directory.path)?;
         let before = Arc::new(Inventory::of_snapshot(snapshot, packs)?);
-        let index = SnapshotIndex::load(&store.index(&directory.path));
+        let index = store.index(&directory.path);
         let scope = ScanScope::of_snapshot(&before, "");
-        let now = scope.scan(&directory.path, state_dir, index.as_ref(), &Arc::default())?;
+        let now = scope.scan(&directory.path, state_dir, Some(&index), &Arc::default())?;
         let end = estimate_end(&directory.path, &before, &now, last_sign);
         directory.changes = Some(ChangeCounts::count(&before, &end, &directory.ignored));
     }

@@ -8,6 +8,7 @@
 mod apply_restore;
 mod build_output;
 mod change_report;
+mod clean_copy;
 mod entry_states;
 mod heartbeat;
 mod interrupted_run;
@@ -35,7 +36,7 @@ pub use record::Record;
 pub use restore::{requires_local_run, restore};
 pub use save::{SavedState, save_before};
 pub use state_directory::reject_committed_state;
-pub use store::{ProtectionStore, disk_usage};
+pub use store::{ProtectionStore, disk_usage, indexes};
 pub use tenon_worktree::IgnoreRules;
 pub use workspace_files::{copies_directory, read_files};
 pub use workspaces::{

@@ -156,7 +156,7 @@ impl RestoreContext<'_> {
     /// Loads the index file of a saved directory. It shows which files have not changed since the
     /// last save, so that they need not be read again.
     pub fn index(&self, directory: &Path) -> Option<SnapshotIndex> {
-        SnapshotIndex::load(&self.store.index(directory))
+        Some(self.store.index(directory))
     }
 }
 

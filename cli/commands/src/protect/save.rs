@@ -5,21 +5,20 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use tenon_blobs::{
-    Ignore, LocalStore, Options, Progress, SaveResult, SnapshotIndex, restore, save,
-};
+use tenon_blobs::{Ignore, LocalStore, Options, Progress, SaveResult, restore, save};
 use tenon_engine::{RunId, Submission};
 use tenon_kubernetes_backend::check_directory_sizes;
 use tenon_reporter::pretty::format_size;
 use tenon_task::backend::Backend;
 
+use super::clean_copy::create_clean_copy;
 use super::heartbeat::Heartbeat;
 use super::ownership::grant_access;
 use super::record::{Record, SavedDirectory};
 use super::save_filter::SaveFilter;
 use super::save_progress::run_save;
 use super::scan::{bound_directory_options, exclude_state_directory};
-use super::store::{ProtectionStore, create_private, io_failure, usable_limit};
+use super::store::{ProtectionStore, create_private, indexes, io_failure, usable_limit};
 use super::workspaces::{Access, BoundDirectory, bind_workspace, bound_directories};
 use crate::args::{ProtectArgs, ProtectMode};
 use crate::exit::{Exit, Failure};
@@ -256,18 +255,35 @@ impl SaveJob {
         bound: &BoundDirectory,
         progress: Arc<Progress>,
     ) -> Result<PathBuf, Failure> {
-        let clean = self.clean_directory(bound)?;
-        let source = clean.as_ref().map_or(&bound.path, |clean| &clean.files);
+        let copies = self.store.copies(self.run);
+        create_private(&copies).map_err(|error| io_failure("create", &copies, &error))?;
+        // The path of a workspace must not contain links.
+        let copies = copies.canonicalize().map_err(|error| io_failure("read", &copies, &error))?;
+        let copy = copies.join(&bound.name);
+        let is_cancelled = || self.cancel.load(std::sync::atomic::Ordering::Relaxed);
         let options = Options {
-            shared: self.sent.is_some(),
-            ignore: exclude_state_directory(Ignore::default(), &self.state_dir, source),
-            filter: clean.as_ref().map(|clean| clean.filter.clone()).unwrap_or_default(),
+            ignore: exclude_state_directory(Ignore::default(), &self.state_dir, &bound.path),
             progress,
             cancel: self.cancel.clone(),
             ..bound_directory_options()
         };
-        let saved = match &clean {
-            Some(clean) => save(&clean.files, packs, None, &options)?,
+        let saved = match &self.sent {
+            Some(secrets) => {
+                let request = UploadRequest {
+                    workspace: bound.name.clone(),
+                    source: bound.path.clone(),
+                    is_clean: bound.has_clean_copies,
+                    secrets: secrets.clone(),
+                    state_dir: self.state_dir.clone(),
+                };
+                let upload = CleanUpload::create_blocking(&request, &is_cancelled)?;
+                upload.omitted.report_secret_files(&bound.name);
+                upload.save(packs, &options)?
+            }
+            None if bound.has_clean_copies => {
+                create_clean_copy(bound, &self.state_dir, &copy, &is_cancelled)?;
+                return Ok(copy);
+            }
             None => self.save(packs, &bound.path, &options)?,
         };
         if let Some(first) = saved.unreadable.first() {
@@ -276,34 +292,8 @@ impl SaveJob {
                 format!("cannot read {}, so the workspace cannot be copied", path.display());
             return Err(Failure::new(Exit::Environment, message));
         }
-        let copies = self.store.copies(self.run);
-        create_private(&copies).map_err(|error| io_failure("create", &copies, &error))?;
-        // The path of a workspace must not contain links.
-        let copies = copies.canonicalize().map_err(|error| io_failure("read", &copies, &error))?;
-        let copy = copies.join(&bound.name);
         restore(saved.id, &copy, packs, None, &options)?;
         Ok(copy)
-    }
-
-    /// Returns the files to copy in place of a directory, or `None` if all of its files are copied.
-    fn clean_directory(&self, bound: &BoundDirectory) -> Result<Option<CleanUpload>, Failure> {
-        let is_cancelled = || self.cancel.load(std::sync::atomic::Ordering::Relaxed);
-        let state_dir = self.state_dir.canonicalize().unwrap_or_else(|_| self.state_dir.clone());
-        let Some(secrets) = &self.sent else {
-            let create =
-                || CleanUpload::create_local(&bound.name, &bound.path, &state_dir, &is_cancelled);
-            return bound.has_clean_copies.then(create).transpose();
-        };
-        let request = UploadRequest {
-            workspace: bound.name.clone(),
-            source: bound.path.clone(),
-            is_clean: bound.has_clean_copies,
-            secrets: secrets.clone(),
-            skipped: Some(state_dir),
-        };
-        let upload = CleanUpload::create_blocking(&request, &is_cancelled)?;
-        upload.report_secret_files(&bound.name);
-        Ok(Some(upload))
     }
 
     fn save(
@@ -312,10 +302,10 @@ impl SaveJob {
         path: &Path,
         options: &Options,
     ) -> Result<SaveResult, Failure> {
-        let index = self.store.index(path);
-        let saved = save(path, packs, SnapshotIndex::load(&index).as_ref(), options)?;
+        let indexes = indexes(&self.state_dir);
+        let saved = save(path, packs, Some(&indexes.load(path)), options)?;
         // Without this index, the next save is only slower.
-        let _ = saved.index.store(&index);
+        let _ = indexes.store(path, &saved.index);
         Ok(saved)
     }
 }

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use tenon_blobs::{Filter, FoundEntry};
+use tenon_worktree::TrackedFiles;
 
 use super::IgnoreRules;
 use super::build_output::is_build_output;
@@ -18,6 +19,7 @@ const IGNORED_FILE_LIMIT: u64 = 100_000_000;
 /// files that Git ignores.
 pub struct SaveFilter {
     directory: PathBuf,
+    tracked: TrackedFiles,
     choices: Mutex<FilterChoices>,
 }
 
@@ -31,7 +33,9 @@ struct FilterChoices {
 impl SaveFilter {
     /// Creates a filter for the files of a directory.
     pub fn new(directory: &Path) -> Arc<SaveFilter> {
-        Arc::new(SaveFilter { directory: directory.to_owned(), choices: Mutex::default() })
+        let mut choices = FilterChoices::default();
+        let tracked = choices.rules.tracked_files(directory);
+        Arc::new(SaveFilter { directory: directory.to_owned(), tracked, choices: choices.into() })
     }
 
     /// Converts this filter to the `Filter` type used for taking snapshots.
@@ -48,7 +52,7 @@ impl SaveFilter {
     }
 
     fn includes(&self, entry: &FoundEntry<'_>) -> bool {
-        if is_in_repository(entry.path) {
+        if self.tracked.contains(entry.path) || is_in_repository(entry.path) {
             return true;
         }
         let path = self.directory.join(entry.path);

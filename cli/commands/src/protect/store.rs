@@ -4,7 +4,6 @@
 //! | path | content |
 //! |---|---|
 //! | `packs/` | the contents of all saved files as chunks; only one process can open this store at a time |
-//! | `index/` | for each directory, the state of its files at the last save |
 //! | `runs/RUN.json` | the [`Record`] of a run |
 //! | `runs/RUN.alive` | the heartbeat file of a run, whose modification time shows when its process was last alive |
 //! | `copies/RUN/WORKSPACE/` | the copy of a workspace that a run has used (`-w NAME=DIR:copy`) |
@@ -22,7 +21,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use rustix::fs::{Mode, OFlags};
-use tenon_blobs::{ChunkId, Error, LocalStore, SnapshotId, chunks_of, shared_bytes};
+use tenon_blobs::{
+    ChunkId, Error, IndexDirectory, LocalStore, SnapshotId, SnapshotIndex, chunks_of, shared_bytes,
+};
 use tenon_confined::ConfinedDir;
 use tenon_engine::{RunId, Time};
 use tenon_history::{RunStatus, Store};
@@ -41,19 +42,24 @@ const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(10);
 pub struct ProtectionStore {
     root: PathBuf,
     runs: Store,
+    indexes: IndexDirectory,
 }
 
 impl ProtectionStore {
     /// Creates the store for a state directory. This does not access the disk yet.
     pub fn new(state_dir: &Path) -> ProtectionStore {
-        ProtectionStore { root: state_dir.join("kept"), runs: Store::new(state_dir) }
+        ProtectionStore {
+            root: state_dir.join("kept"),
+            runs: Store::new(state_dir),
+            indexes: indexes(state_dir),
+        }
     }
 
     /// Opens the store for the contents of saved files. If another process has opened it, waits
     /// until that process closes it, or until `cancel` is set.
     pub fn open_chunks(&self, cancel: &AtomicBool) -> tenon_blobs::Result<LocalStore> {
         let packs = self.root.join("packs");
-        for dir in [&packs, &self.root.join("index"), &self.root.join("runs")] {
+        for dir in [&packs, &self.root.join("runs")] {
             create_private(dir).map_err(|source| Error::Io {
                 action: "create",
                 path: dir.clone(),
@@ -78,11 +84,9 @@ impl ProtectionStore {
         }
     }
 
-    /// Returns the path of the index file for a saved directory. It stores the state of the files
-    /// at the last save, so that unchanged files need not be read again.
-    pub fn index(&self, directory: &Path) -> PathBuf {
-        let name = ChunkId::of(directory.as_os_str().as_encoded_bytes()).to_string();
-        self.root.join("index").join(name)
+    /// Returns the index of a directory, with which its unchanged files need not be read again.
+    pub fn index(&self, directory: &Path) -> SnapshotIndex {
+        self.indexes.load(directory)
     }
 
     /// Returns the directory with the workspace copies that a run has used instead of the original
@@ -289,24 +293,23 @@ impl ProtectionStore {
         }
     }
 
-    /// Deletes stored file contents and indexes that are no longer needed to restore any run.
+    /// Deletes stored file contents that are no longer needed to restore any run.
     fn compact(&self, packs: &LocalStore) -> Result<(), Failure> {
         let mut needed = NeededChunks::default();
-        let mut indexes: HashSet<PathBuf> = HashSet::new();
         for run in self.ids() {
             let Some(record) = self.read_record(run)? else { continue };
-            indexes.extend(record.directories.iter().map(|it| self.index(&it.path)));
             needed.add(&record, packs)?;
         }
-        for name in list_names(&self.root.join("index")) {
-            let file = self.root.join("index").join(name);
-            if !indexes.contains(&file) {
-                fs::remove_file(&file).map_err(|error| io_failure("remove", &file, &error))?;
-            }
-        }
+        // Older releases kept their indexes here.
+        let _ = fs::remove_dir_all(self.root.join("index"));
         packs.compact(&|id| needed.chunks.contains(id))?;
         Ok(())
     }
+}
+
+/// Returns the indexes of local directories, which their protection, uploads and inputs share.
+pub fn indexes(state_dir: &Path) -> IndexDirectory {
+    IndexDirectory::of_agent(&state_dir.join("agent"))
 }
 
 /// Returns the portion of the size limit that is available for live backups. The rest is reserved

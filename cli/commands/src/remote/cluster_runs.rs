@@ -311,8 +311,16 @@ impl RunSource for ClusterRuns {
             };
             let secrets = SecretFiles::update(&self.state_dir, std::iter::empty())?;
             let (remote, secrets) = (&self.remote, &secrets);
-            upload::upload_directories(remote, &named, &clean, secrets, args.quiet, &mut signals)
-                .await
+            upload::upload_directories(
+                remote,
+                &named,
+                &clean,
+                secrets,
+                &self.state_dir,
+                args.quiet,
+                &mut signals,
+            )
+            .await
         })?;
         let sources = workspaces.into_iter();
         let request = RerunRunRequest {

@@ -12,6 +12,7 @@ mod find_run;
 mod names;
 mod notice_output;
 mod reachable_objects;
+mod secret_check;
 mod secret_files;
 mod submit_run;
 mod summary_events;
@@ -30,7 +31,7 @@ use crate::codes;
 use crate::exit::{Exit, Failure};
 
 pub use access::{access, read_authorities, set_access};
-pub use clean_upload::{CleanUpload, UploadRequest};
+pub use clean_upload::{CleanUpload, UploadRequest, copy_failure, report_differences};
 pub use cluster_runs::ClusterRuns;
 pub use connection_check::check_connections;
 pub use find_run::{find_run, is_run_id};

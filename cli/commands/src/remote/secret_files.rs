@@ -10,6 +10,8 @@ use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, MetadataExt as _, Open
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
+use tenon_blobs::ScanEntry;
+
 use crate::codes;
 use crate::exit::{Exit, Failure};
 use crate::input::secrets::{files_of_location, is_secret_flag};
@@ -39,11 +41,17 @@ impl SecretFile {
         Some(SecretFile { path, is_manifest, identity: FileIdentity::of(&metadata) })
     }
 
-    /// Returns whether a file has the recorded path, or is the recorded file under another name.
-    pub fn matches(&self, path: &Path, metadata: &Metadata) -> bool {
+    /// Returns whether the entry at the absolute path `path` has the recorded path, or is the recorded
+    /// file under another name.
+    pub fn matches(&self, path: &Path, entry: &ScanEntry) -> bool {
+        let is_same = |found: Metadata| self.identity == FileIdentity::of(&found);
         self.path.as_os_str() == path.as_os_str()
-            || (self.identity.inode == metadata.ino()
-                && self.identity == FileIdentity::of(metadata))
+            || self.identity.inode == entry.state.inode
+                && entry.open().and_then(|file| file.metadata()).is_ok_and(is_same)
+    }
+
+    pub fn inode(&self) -> u64 {
+        self.identity.inode
     }
 
     fn parse(entry: &[u8]) -> Option<SecretFile> {

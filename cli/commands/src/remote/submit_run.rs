@@ -60,9 +60,16 @@ pub async fn submit_runs(
     let workspaces = workspaces.unwrap_or_default();
     let clean: Vec<String> =
         requests.iter().flat_map(|request| request.clean_copies.clone()).collect();
-    let workspaces =
-        upload::upload_directories(remote, workspaces, &clean, &secrets, args.quiet, &mut signals)
-            .await?;
+    let workspaces = upload::upload_directories(
+        remote,
+        workspaces,
+        &clean,
+        &secrets,
+        &settings.state_dir,
+        args.quiet,
+        &mut signals,
+    )
+    .await?;
     let workspaces: Vec<WorkspaceSource> =
         workspaces.into_iter().map(|(name, source)| WorkspaceSource { name, source }).collect();
     let run_index =

@@ -6,7 +6,7 @@
 use std::path::Path;
 use std::sync::atomic::Ordering;
 
-use tenon_blobs::{ChunkStore, Options, SaveResult, save};
+use tenon_blobs::{ChunkStore, Options, SaveResult};
 use tenon_intake::{directory, is_directory, sent};
 use tenon_reporter::pretty::format_size;
 
@@ -26,6 +26,7 @@ pub async fn upload_directories(
     workspaces: &[(String, String)],
     clean: &[String],
     secrets: &SecretFiles,
+    state_dir: &Path,
     quiet: bool,
     signals: &mut Signals,
 ) -> Result<Vec<(String, String)>, Failure> {
@@ -42,13 +43,14 @@ pub async fn upload_directories(
             source: ResolvedPath::pinned(source).real,
             is_clean: clean.contains(name),
             secrets: secrets.clone(),
-            skipped: None,
+            state_dir: state_dir.to_owned(),
         };
-        let upload = CleanUpload::create(request, signals).await?;
-        let saved = upload_directory(remote, name, source, &upload, quiet, signals).await?;
+        let mut upload = CleanUpload::create(request, signals).await?;
+        let omitted = std::mem::take(&mut upload.omitted);
+        let saved = upload_directory(remote, name, source, upload, quiet, signals).await?;
         if !quiet {
-            terminal::note(&format_summary(name, &saved, &upload.omitted));
-            upload.report_secret_files(name);
+            terminal::note(&format_summary(name, &saved, &omitted));
+            omitted.report_secret_files(name);
         }
         known.push((name.clone(), sent(&saved.id.to_string())));
     }
@@ -59,14 +61,13 @@ async fn upload_directory(
     remote: &Remote,
     name: &str,
     dir: &Path,
-    upload: &CleanUpload,
+    upload: CleanUpload,
     quiet: bool,
     signals: &mut Signals,
 ) -> Result<SaveResult, Failure> {
-    let (from, filter) = (upload.files.clone(), upload.filter.clone());
-    let options = Options { shared: true, filter, refuses_links: true, ..Options::default() };
+    let options = Options::default();
     let progress = options.progress.clone();
-    let work = move |store: &dyn ChunkStore, options: &Options| save(&from, store, None, options);
+    let work = move |store: &dyn ChunkStore, options: &Options| upload.save(store, options);
     let text = |sent| {
         let [files, all, read] = [&progress.files, &progress.bytes, &progress.read]
             .map(|count| count.load(Ordering::Relaxed));

@@ -2,32 +2,29 @@
 //! lacks the files that Git ignores and those that define Secrets.
 
 use std::collections::HashSet;
+use std::ffi::OsStr;
 use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
 
-use tenon_blobs::{Ignore, SearchCost};
-use tenon_confined::{ConfinedDir, Visit, WalkEntry, WalkLimits};
-use tenon_tekton::flags::FeatureFlags;
-use tenon_tekton::load::{Source, load};
-use tenon_tekton::object::Object;
-use tenon_worktree::{GitConfig, IgnoreRules};
+use tenon_blobs::{
+    Choice, Error, Ignore, OpenDirectory, Scan, ScanEntry, ScanLimits, SearchCost, Selector,
+};
+use tenon_confined::ConfinedDir;
+use tenon_worktree::{CleanRules, IgnoreRules, TrackedFiles};
 
+use super::secret_check::SecretCheck;
 use super::secret_files::{SecretFile, SecretFiles};
-use crate::input;
+use crate::{input, terminal};
 
 /// The name of the file whose patterns exclude files from an upload, or include ignored ones.
 pub const IGNORE_FILE: &str = ".tenonignore";
-const WALK_LIMITS: WalkLimits = WalkLimits { depth: 256, entries: 10_000_000 };
-/// The maximum size of a file that is searched for Secrets, in bytes.
-const MAX_MANIFEST_BYTES: u64 = 16 << 20;
 
 /// The entries of a directory that are uploaded. All paths are relative to this directory.
-#[derive(Default)]
 pub struct Selection {
-    pub included: HashSet<PathBuf>,
-    /// The entries named `.git`, whose content is not listed.
-    pub repositories: Vec<PathBuf>,
+    /// The content of the entries named `.git` is not listed.
+    pub scan: Scan,
     /// The files with credentials about which the user must decide. To send one could leak them, and to
     /// omit one could change the result of the run.
     pub undecided: Vec<PathBuf>,
@@ -42,6 +39,18 @@ pub struct OmittedFiles {
     /// The number of entries that Git ignores.
     pub ignored: usize,
     pub with_secrets: Vec<PathBuf>,
+}
+
+impl OmittedFiles {
+    /// Tells the user which files with Secrets are missing in the workspace.
+    pub fn report_secret_files(&self, workspace: &str) {
+        for file in &self.with_secrets {
+            terminal::note(&format!(
+                "workspace {workspace}: {} defines Secrets, so it is not sent with the other files",
+                file.display()
+            ));
+        }
+    }
 }
 
 /// The content of [`IGNORE_FILE`].
@@ -90,52 +99,106 @@ enum GitRules {
     Overridden,
 }
 
-struct Selector<'a> {
+/// What an upload omits, besides the files that the patterns in its directory name.
+pub struct SelectionRules<'a> {
+    pub secrets: &'a SecretFiles,
+    /// The absolute path of a further directory to leave out.
+    pub skipped: &'a Path,
+    /// The rules of a clean copy, if one is uploaded.
+    pub clean: Option<&'a CleanRules>,
+}
+
+struct UploadSelector<'a> {
+    skipped: Option<&'a Path>,
+    clean: Option<&'a CleanRules>,
+    tracked: TrackedFiles,
+    decisions: Mutex<Decisions<'a>>,
+}
+
+/// The data that the threads of a scan use one after another.
+struct Decisions<'a> {
     source: &'a Path,
     secrets: &'a SecretFiles,
+    /// The inodes and names of `secrets`. No other entry needs to be compared with them.
+    secret_inodes: HashSet<u64>,
+    secret_names: HashSet<&'a OsStr>,
+    check: &'a mut SecretCheck,
     patterns: Patterns,
     git: IgnoreRules,
     /// See [`find_stand_in`].
     stand_in: Option<PathBuf>,
     cost: SearchCost,
-    /// The state of each directory from `source` down to the parent of the current entry.
-    parents: Vec<GitRules>,
-    selection: Selection,
+    /// The ignored directories that are searched for included files.
+    searched: HashSet<PathBuf>,
+    undecided: Vec<PathBuf>,
+    omitted: OmittedFiles,
 }
 
-/// Selects the files of `source`, which is an absolute path without links. `skipped` is the absolute
-/// path of a further directory to leave out.
+/// Selects the files of `source`, which is an absolute path without links.
 pub fn select_files(
     source: &Path,
-    secrets: &SecretFiles,
-    skipped: Option<&Path>,
-    is_cancelled: &dyn Fn() -> bool,
+    rules: &SelectionRules<'_>,
+    check: &mut SecretCheck,
+    is_cancelled: &(dyn Fn() -> bool + Sync),
 ) -> io::Result<Selection> {
     let root = ConfinedDir::open_without_links(source)?;
     let patterns = Patterns::read(source)
         .map_err(|error| io::Error::other(format!("cannot read {IGNORE_FILE}: {error}")))?;
     let mut git = IgnoreRules::default();
     let stand_in = find_stand_in(&mut git, source);
-    let mut selector = Selector {
-        source,
-        secrets,
-        patterns,
-        git,
-        stand_in,
-        cost: SearchCost::default(),
-        parents: Vec::new(),
-        selection: Selection::default(),
+    git.add_top_directory(source);
+    let secret_files = || rules.secrets.current.iter().chain(&rules.secrets.earlier);
+    let selector = UploadSelector {
+        skipped: rules.skipped.strip_prefix(source).ok(),
+        clean: rules.clean,
+        tracked: git.tracked_files(source),
+        decisions: Mutex::new(Decisions {
+            source,
+            secrets: rules.secrets,
+            secret_inodes: secret_files().map(SecretFile::inode).collect(),
+            secret_names: secret_files().filter_map(|file| file.path.file_name()).collect(),
+            check,
+            patterns,
+            git,
+            stand_in,
+            cost: SearchCost::default(),
+            searched: HashSet::new(),
+            undecided: Vec::new(),
+            omitted: OmittedFiles::default(),
+        }),
     };
-    selector.git.add_top_directory(source);
-    let skipped = skipped.and_then(|path| path.strip_prefix(source).ok());
-    root.walk(WALK_LIMITS, &mut |entry: &WalkEntry<'_>| {
-        if is_cancelled() {
-            return Err(io::Error::other("the upload was cancelled"));
-        }
-        if skipped == Some(entry.path) { Ok(Visit::Skip) } else { selector.visit(entry) }
+    let limits = ScanLimits { is_cancelled, ..ScanLimits::default() };
+    let scan = Scan::of(&root, source, &selector, GitRules::Apply, limits);
+    let mut scan = scan.map_err(|error| match error {
+        Error::Io { source, .. } if source.raw_os_error().is_none() => source,
+        error => io::Error::other(error),
     })?;
-    selector.git.check_complete()?;
-    Ok(selector.selection)
+    if let Some(path) = scan.unreadable.first() {
+        return Err(io::Error::other(format!("cannot read {path:?}: Permission denied")));
+    }
+    let Decisions { git, searched, mut undecided, mut omitted, .. } =
+        selector.decisions.into_inner().unwrap_or_else(PoisonError::into_inner);
+    git.check_complete()?;
+    remove_empty(&mut scan, &searched);
+    undecided.sort_unstable();
+    omitted.with_secrets.sort_unstable();
+    Ok(Selection { scan, undecided, omitted })
+}
+
+/// Removes those of these directories that contain no other entries.
+fn remove_empty(scan: &mut Scan, directories: &HashSet<PathBuf>) {
+    if directories.is_empty() {
+        return;
+    }
+    let mut kept: Vec<ScanEntry> = Vec::with_capacity(scan.entries.len());
+    while let Some(entry) = scan.entries.pop() {
+        let has_content = || kept.last().is_some_and(|next| next.path.starts_with(&entry.path));
+        if !entry.is_directory() || has_content() || !directories.contains(&entry.path) {
+            kept.push(entry);
+        }
+    }
+    kept.reverse();
+    scan.entries = kept;
 }
 
 /// If Git ignores `source` itself, returns an imaginary directory next to it that Git does not ignore.
@@ -147,53 +210,77 @@ fn find_stand_in(git: &mut IgnoreRules, source: &Path) -> Option<PathBuf> {
     (is_needed && !git.is_ignored(&stand_in, true)).then_some(stand_in)
 }
 
-impl Selector<'_> {
-    fn visit(&mut self, entry: &WalkEntry<'_>) -> io::Result<Visit> {
-        self.parents.truncate(entry.path.iter().count().saturating_sub(1));
-        let parent = self.parents.last().copied().unwrap_or(GitRules::Apply);
-        let is_repository = entry.name == ".git";
-        let is_directory = is_repository || entry.metadata.is_dir();
-        let decision = self.patterns.all.decide(entry.path, is_directory, &mut self.cost);
+impl Selector for UploadSelector<'_> {
+    type State = GitRules;
+
+    fn select(
+        &self,
+        entry: &ScanEntry,
+        directory: &OpenDirectory<'_>,
+        parent: &mut GitRules,
+    ) -> io::Result<Choice<GitRules>> {
+        if self.skipped.is_some_and(|path| path.as_os_str() == entry.path.as_os_str()) {
+            return Ok(Choice::Skip);
+        }
+        let found = Found { entry, directory, is_tracked: self.tracked.contains(&entry.path) };
+        let mut decisions = self.decisions.lock().unwrap_or_else(PoisonError::into_inner);
+        let choice = decisions.decide(&found, *parent)?;
+        drop(decisions);
+        let is_omitted = self.clean.is_some_and(|clean| clean.is_omitted(entry));
+        Ok(if is_omitted { Choice::Skip } else { choice })
+    }
+}
+
+struct Found<'a> {
+    entry: &'a ScanEntry,
+    directory: &'a OpenDirectory<'a>,
+    /// Whether the repository of the uploaded directory tracks the entry. A nested one may track others.
+    is_tracked: bool,
+}
+
+impl Decisions<'_> {
+    fn decide(&mut self, found: &Found<'_>, parent: GitRules) -> io::Result<Choice<GitRules>> {
+        let entry = found.entry;
+        let is_repository = entry.name() == ".git";
+        let is_directory = is_repository || entry.is_directory();
+        let decision = self.patterns.all.decide(&entry.path, is_directory, &mut self.cost);
         self.cost.check().map_err(|error| io::Error::other(format!("{IGNORE_FILE}: {error}")))?;
         let is_counted = usize::from(parent != GitRules::Ignored);
         if decision == Some(true) {
-            self.selection.omitted.excluded += is_counted;
-            return Ok(Visit::Skip);
+            self.omitted.excluded += is_counted;
+            return Ok(Choice::Skip);
         }
-        let rules = self.find_git_rules(entry, parent, decision.is_some());
+        let rules = self.find_git_rules(found, parent, decision.is_some());
         if rules == GitRules::Ignored {
-            self.selection.omitted.ignored += is_counted;
+            self.omitted.ignored += is_counted;
             // A pattern can still include a file in an ignored directory.
-            if is_repository || self.patterns.including.is_empty() {
-                return Ok(Visit::Skip);
+            if is_repository || !is_directory || self.patterns.including.is_empty() {
+                return Ok(Choice::Skip);
             }
-        } else if self.has_secrets(entry) {
-            self.selection.omitted.with_secrets.push(entry.path.to_owned());
-        } else if self.is_undecided(entry) {
-            self.selection.undecided.push(entry.path.to_owned());
-        } else {
-            for path in entry.path.ancestors() {
-                if !self.selection.included.insert(path.to_owned()) {
-                    break;
-                }
-            }
-            self.selection.repositories.extend(is_repository.then(|| entry.path.to_owned()));
+            self.searched.insert(entry.path.clone());
+        } else if self.has_secrets(found) {
+            self.omitted.with_secrets.push(entry.path.clone());
+            return Ok(Choice::Skip);
+        } else if self.is_undecided(found) {
+            self.undecided.push(entry.path.clone());
+            return Ok(Choice::Skip);
         }
-        self.parents.push(rules);
-        Ok(if is_repository { Visit::Skip } else { Visit::Enter })
+        Ok(if is_repository { Choice::Keep } else { Choice::Enter(rules) })
     }
 
     /// `is_included` is true if a pattern with `!` matches the entry.
     fn find_git_rules(
         &mut self,
-        entry: &WalkEntry<'_>,
+        found: &Found<'_>,
         parent: GitRules,
         is_included: bool,
     ) -> GitRules {
-        let is_directory = entry.metadata.is_dir();
+        let (entry, is_directory) = (found.entry, found.entry.is_directory());
         let rules = match parent {
             GitRules::Apply
-                if entry.name != ".git" && self.is_ignored(entry.path, is_directory) =>
+                if !found.is_tracked
+                    && entry.name() != ".git"
+                    && self.is_ignored(&entry.path, is_directory) =>
             {
                 GitRules::Ignored
             }
@@ -201,7 +288,7 @@ impl Selector<'_> {
         };
         // After `/*`, the line `!/src` only takes back this exclusion, and does not ask for `src/.env`.
         let mut is_exception =
-            || self.patterns.excluding.decide(entry.path, is_directory, &mut self.cost).is_some();
+            || self.patterns.excluding.decide(&entry.path, is_directory, &mut self.cost).is_some();
         if is_included && (rules == GitRules::Ignored || !is_exception()) {
             return GitRules::Overridden;
         }
@@ -217,92 +304,68 @@ impl Selector<'_> {
             })
     }
 
+    fn is_tracked(&mut self, found: &Found<'_>) -> bool {
+        found.is_tracked || self.git.is_tracked(&self.source.join(&found.entry.path))
+    }
+
+    /// Returns the absolute path of an entry that may be one of the recorded files with Secrets.
+    fn find_suspect(&self, entry: &ScanEntry) -> Option<PathBuf> {
+        let is_suspect = self.secret_inodes.contains(&entry.state.inode)
+            || self.secret_names.contains(entry.name());
+        is_suspect.then(|| self.source.join(&entry.path))
+    }
+
     /// Returns whether a file is omitted because it supplies Secrets to runs.
-    fn has_secrets(&mut self, entry: &WalkEntry<'_>) -> bool {
-        let path = self.source.join(entry.path);
-        if self.secrets.current.iter().any(|file| file.matches(&path, entry.metadata)) {
+    fn has_secrets(&mut self, found: &Found<'_>) -> bool {
+        let entry = found.entry;
+        if let Some(path) = self.find_suspect(entry)
+            && self.secrets.current.iter().any(|file| file.matches(&path, entry))
+        {
             return true;
         }
         let is_pipeline_file =
             is_manifest(entry) && entry.path.iter().any(|name| name == ".tekton");
-        !self.patterns.names(entry.path)
-            && ((self.has_supplied_secrets(entry) && !self.git.is_tracked(&path))
-                || (is_pipeline_file && defines_secrets(entry)))
+        !self.patterns.names(&entry.path)
+            && ((self.has_supplied_secrets(entry) && !self.is_tracked(found))
+                || (is_pipeline_file && self.check.defines_secrets(entry)))
     }
 
     /// Returns whether an earlier run or `tenon secrets set` has read a Secret from this file.
-    fn has_supplied_secrets(&self, entry: &WalkEntry<'_>) -> bool {
-        let path = self.source.join(entry.path);
+    fn has_supplied_secrets(&mut self, entry: &ScanEntry) -> bool {
+        let Some(path) = self.find_suspect(entry) else { return false };
         let is_same = |file: &SecretFile| {
-            file.matches(&path, entry.metadata) && (!file.is_manifest || defines_secrets(entry))
+            file.matches(&path, entry) && (!file.is_manifest || self.check.defines_secrets(entry))
         };
-        !entry.metadata.is_dir() && self.secrets.earlier.iter().any(is_same)
+        !entry.is_directory() && self.secrets.earlier.iter().any(is_same)
     }
 
     /// Returns whether a file that is not omitted belongs to [`Selection::undecided`]. A tracked file is a
     /// part of the source code, unless it has supplied Secrets.
-    fn is_undecided(&mut self, entry: &WalkEntry<'_>) -> bool {
-        if self.patterns.names(entry.path) {
+    fn is_undecided(&mut self, found: &Found<'_>) -> bool {
+        let entry = found.entry;
+        if self.patterns.names(&entry.path) {
             return false;
         }
-        let is_config = is_config_of_bare_repository(entry);
+        let is_config = is_config_of_bare_repository(found);
         self.has_supplied_secrets(entry)
             || (is_config || is_manifest(entry))
-                && !self.git.is_tracked(&self.source.join(entry.path))
-                && if is_config { has_credentials(entry) } else { defines_secrets(entry) }
+                && !self.is_tracked(found)
+                && match is_config {
+                    true => self.check.has_credentials(entry),
+                    false => self.check.defines_secrets(entry),
+                }
     }
 }
 
-fn is_manifest(entry: &WalkEntry<'_>) -> bool {
-    entry.metadata.is_file()
+fn is_manifest(entry: &ScanEntry) -> bool {
+    entry.is_file()
         && entry.path.extension().is_some_and(|end| end == "yaml" || end == "yml" || end == "json")
 }
 
-fn is_config_of_bare_repository(entry: &WalkEntry<'_>) -> bool {
-    entry.name == "config"
-        && entry.metadata.is_file()
-        && ["HEAD", "objects"].iter().all(|name| entry.parent.metadata(name).is_ok())
-}
-
-/// Returns whether the settings of a repository have an HTTP header, or a URL with credentials.
-fn has_credentials(entry: &WalkEntry<'_>) -> bool {
-    let bytes = entry.open_file().and_then(|file| input::read_limited(file, MAX_MANIFEST_BYTES));
-    let Ok(bytes) = bytes else { return false };
-    let has_user = |text: &str| {
-        let rest = text.split_once("http://").or_else(|| text.split_once("https://"));
-        rest.is_some_and(|(_, rest)| rest.contains('@'))
-    };
-    let settings = GitConfig::parse(&bytes).0;
-    settings
-        .iter()
-        .any(|(key, value)| key.ends_with(".extraheader") || has_user(key) || has_user(value))
-}
-
-fn defines_secrets(entry: &WalkEntry<'_>) -> bool {
-    // An unreadable file makes the upload itself fail.
-    let bytes = entry.open_file().and_then(|file| input::read_limited(file, MAX_MANIFEST_BYTES));
-    let Ok(bytes) = bytes else { return false };
-    let Some(text) = input::decode_text(&bytes).filter(|text| text.contains("Secret")) else {
-        return false;
-    };
-    let source = Source { name: entry.path.display().to_string(), text: (*text).into() };
-    let loaded = load(&[source], &FeatureFlags::default());
-    // The bundle lacks invalid documents, such as a Secret with an unquoted number.
-    if loaded.has_errors() && resembles_secret(&text) {
-        return true;
-    }
-    loaded.bundle.documents.iter().any(|document| match &document.object {
-        Object::Secret(secret) => !secret.data.is_empty() || !secret.string_data.is_empty(),
-        _ => false,
-    })
-}
-
-/// Returns whether a text has the kind and the values of a Secret, in YAML or JSON.
-fn resembles_secret(text: &str) -> bool {
-    let words = text.split(|sign: char| sign.is_whitespace() || "\"':,{}".contains(sign));
-    let words: Vec<&str> = words.filter(|word| !word.is_empty()).collect();
-    words.windows(2).any(|pair| pair[0] == "kind" && pair[1] == "Secret")
-        && words.iter().any(|word| ["data", "stringData"].contains(word))
+fn is_config_of_bare_repository(found: &Found<'_>) -> bool {
+    found.entry.name() == "config"
+        && found.entry.is_file()
+        && ["HEAD", "objects"].iter().all(|name| found.directory.contains(name))
 }
 
 #[cfg(test)]
@@ -334,10 +397,13 @@ mod tests {
         let mut shell = Command::new("sh");
         shell.args(["-ec", "git init; git add tracked.yaml"]).current_dir(&root);
         assert!(shell.output().unwrap().status.success());
-        let included =
-            select_files(&root, &SecretFiles::default(), None, &|| false).unwrap().included;
-        let files = included.iter().filter(|path| root.join(path).is_file());
-        let mut files: Vec<&str> = files.map(|path| path.to_str().unwrap()).collect();
+        let secrets = &SecretFiles::default();
+        let rules = SelectionRules { secrets, skipped: Path::new("/state"), clean: None };
+        let mut check = SecretCheck::new(&Default::default());
+        let scan = select_files(&root, &rules, &mut check, &|| false).unwrap().scan;
+        assert_eq!(scan.get(Path::new("dist")).is_some(), patterns.contains("!dist"));
+        let files = scan.entries.iter().filter(|it| it.is_file());
+        let mut files: Vec<&str> = files.map(|entry| entry.path.to_str().unwrap()).collect();
         files.retain(|name| !name.starts_with('.'));
         files.sort_unstable();
         files.join(" ")
