@@ -17,6 +17,10 @@ use crate::error::BackendError;
 /// The prefix of owner names that refer to an agent of a cluster, not to a process.
 const AGENT_PREFIX: &str = "agent:";
 
+/// The name of the file that records which process has created a directory outside of its agent's
+/// data directory.
+pub(crate) const CREATOR_FILE: &str = "creator";
+
 /// The owner of the containers and directories that a backend creates. They can be removed when
 /// their owner is dead.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -65,6 +69,15 @@ impl Owner {
             }
             _ => false,
         }
+    }
+
+    /// Returns whether `other` is an agent whose data directory had the same path, but another ID. It
+    /// was deleted, unless that agent runs in another container.
+    fn has_path_of(&self, other: &str) -> bool {
+        let path = |dir: &str| dir.rsplit_once('#').map(|(path, _)| path.to_owned());
+        let other = other.strip_prefix(AGENT_PREFIX).and_then(|agent| agent.split_once(':'));
+        matches!((self, other), (Owner::Agent { data_dir, .. }, Some((_, dir)))
+            if dir != data_dir && path(dir).is_some_and(|other| Some(other) == path(data_dir)))
     }
 }
 
@@ -157,7 +170,11 @@ pub(crate) fn reap_directories(
     me: &Owner,
     remove: &dyn Fn(&Path) -> io::Result<()>,
 ) -> usize {
-    let outlived = directories_of(parent, |owner| me.outlives(owner)).unwrap_or_default();
+    let mut outlived = directories_of(parent, |owner| me.outlives(owner)).unwrap_or_default();
+    let replaced = directories_of(parent, |owner| me.has_path_of(owner)).unwrap_or_default();
+    outlived.extend(replaced.into_iter().filter(|dir| {
+        fs::read_to_string(dir.join(CREATOR_FILE)).is_ok_and(|process| is_dead(&process))
+    }));
     let mut reaped = 0;
     for path in outlived {
         match remove(&path) {
@@ -224,6 +241,27 @@ mod tests {
             assert!(!is_running(&owner), "{owner}");
         }
         assert!(is_running(&me));
+    }
+
+    #[test]
+    fn an_agent_removes_what_a_dead_one_with_the_same_path_has_left() {
+        let agent = |data_dir: &str| Owner::Agent {
+            incarnation: "life".to_owned(),
+            data_dir: data_dir.to_owned(),
+        };
+        let (base, dead) = (tempfile::tempdir().unwrap(), "other-boot/1/1/1".to_owned());
+        for (name, data_dir, creator) in [
+            ("own", "/data#new", &dead),
+            ("emptied", "/data#old", &dead),
+            ("running", "/data#old", &owner()),
+            ("elsewhere", "/other#old", &dead),
+        ] {
+            own_directory(&base.path().join(name), &agent(data_dir)).unwrap();
+            fs::write(base.path().join(name).join(CREATOR_FILE), creator).unwrap();
+        }
+        let remove = |dir: &Path| fs::remove_dir_all(dir);
+        assert_eq!(reap_directories(base.path(), &agent("/data#new"), &remove), 1);
+        assert!(!base.path().join("emptied").exists());
     }
 
     #[test]

@@ -21,7 +21,7 @@ use crate::directories::{
     OWNER_FILE, entries, is_executable, join_name, make_dir, private_base, remove_tree,
 };
 use crate::error::BackendError;
-use crate::owner::{Owner, directories_of, reap_directories};
+use crate::owner::{CREATOR_FILE, Owner, directories_of, reap_directories};
 
 /// The name of the directory that contains one subdirectory for each attempt.
 const ATTEMPTS_DIR: &str = "pods";
@@ -101,7 +101,7 @@ impl PodDir {
             make_dir(tree, 0o700)?;
             fs::write(tree.join(OWNER_FILE), owner.name())?;
         }
-        Ok(())
+        fs::write(self.private.join(CREATOR_FILE), crate::owner::owner())
     }
 
     /// Records on the disk that the attempt is about to start, so that a restarted agent does not
