@@ -93,18 +93,6 @@ impl SelectedEntry {
     }
 
     /// Creates an entry with the modification time of `found`.
-    pub fn link(path: PathBuf, target: PathBuf, found: &Metadata) -> SelectedEntry {
-        let modified_ns = to_nanoseconds(found.mtime(), found.mtime_nsec());
-        SelectedEntry {
-            path,
-            mode: 0o777,
-            modified_ns,
-            owner: None,
-            content: SelectedContent::Link(target),
-        }
-    }
-
-    /// Creates an entry with the modification time of `found`.
     pub fn generated(path: PathBuf, content: Vec<u8>, found: &Metadata) -> SelectedEntry {
         let modified_ns = to_nanoseconds(found.mtime(), found.mtime_nsec());
         SelectedEntry {
