@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
+use tenon_blobs::SnapshotIndex;
 use tenon_confined::{SelectedContent, SelectedEntry, Selection};
 use tenon_proto::agent::v1::TaskInvocation;
 use tenon_tekton::k8s::SecurityContext;
@@ -20,7 +21,7 @@ use tokio::task::spawn_blocking;
 
 use crate::directories::{unique_number, user};
 use crate::owner::Owner;
-use crate::pod::PodDir;
+use crate::pod::{PodDir, runs_dir};
 
 /// The name of the pool's directory in the data directory of an agent.
 const POOL_DIR: &str = "views";
@@ -127,6 +128,19 @@ pub fn pool(data_dir: &Path) -> Pool {
 pub fn family(task: &TaskInvocation, pod: &Pod, kind: &str) -> String {
     let repository = pod.labels.get(REPOSITORY_LABEL);
     serde_json::json!([pod.namespace, task.git_mirror_scope, repository, kind]).to_string()
+}
+
+/// Returns the index from the last save or restore of a claim's directory, or `None` for any other
+/// directory.
+pub(crate) fn load_index_of_claim(data_dir: &Path, directory: &Path) -> Option<SnapshotIndex> {
+    let run = directory.parent()?.parent()?;
+    // Steps can write to the parents of a directory inside of a claim.
+    if run.parent()? != runs_dir(data_dir) {
+        return None;
+    }
+    let view = pool(data_dir).open(directory).ok().flatten();
+    let name = format!("{}.index", directory.file_name()?.to_str()?);
+    view.map_or_else(|| SnapshotIndex::load(&run.join("workspaces").join(name)), |it| it.index())
 }
 
 /// Creates a view with one file, and returns whether it is an overlay.

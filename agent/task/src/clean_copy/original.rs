@@ -1,6 +1,5 @@
 //! Selects the clean files of a workspace, and asks the pool for a view of them.
 
-use std::cell::RefCell;
 use std::collections::{BTreeSet, VecDeque};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -13,6 +12,7 @@ use tenon_views::{Access, Pool, Request, Source};
 use tenon_worktree::{CleanFiles, CopyLimits, Scope};
 
 use crate::directories::make_dir;
+use crate::views::load_index_of_claim;
 
 /// The number of snapshots whose warnings are kept.
 const MAX_KNOWN_VERSIONS: usize = 256;
@@ -57,31 +57,17 @@ impl Original {
         // Another release can select other files.
         let version =
             format!("{} {snapshot} {}", env!("CARGO_PKG_VERSION"), self.sub_path.display());
+        let select_and_record = || -> io::Result<CleanFiles> {
+            let files = self.select(&copy.options)?;
+            let mut known = known_warnings();
+            known.push_front((version.clone(), files.warnings.clone()));
+            known.truncate(MAX_KNOWN_VERSIONS);
+            Ok(files)
+        };
+        let select = &|| select_and_record().map(|files| files.selection);
+        copy.provide(Source::Named { version: &version, select })?;
         let known = known_warnings().iter().find(|(known, _)| *known == version).cloned();
-        let (warnings, selected) = match known {
-            Some((_, warnings)) => (warnings, None),
-            None => {
-                let CleanFiles { selection, warnings } = self.select(&copy.options)?;
-                let mut known = known_warnings();
-                known.push_front((version.clone(), warnings.clone()));
-                known.truncate(MAX_KNOWN_VERSIONS);
-                (warnings, Some(selection))
-            }
-        };
-        let selected = RefCell::new(selected);
-        let select = &|| {
-            let mut selection = match selected.take() {
-                Some(selection) => selection,
-                None => self.select(&copy.options)?.selection,
-            };
-            if let Some(index) =
-                copy.pool.open(&self.root).ok().flatten().and_then(|view| view.index())
-            {
-                add_hashes(&mut selection, &self.root, &index);
-            }
-            Ok(selection)
-        };
-        copy.provide(Source::Named { version: &version, select }).map(|()| warnings)
+        known.map_or_else(|| Ok(select_and_record()?.warnings), |(_, warnings)| Ok(warnings))
     }
 
     fn select(&self, options: &Options) -> io::Result<CleanFiles> {
@@ -101,7 +87,11 @@ impl Original {
         let own = data_dir.ancestors().take(2).filter_map(|path| path.strip_prefix(source).ok());
         let own: Vec<&Path> = own.collect();
         let is_cancelled = &|| options.cancel.load(Ordering::Relaxed);
-        CleanFiles::select(source, &scope, self.limits, &own, is_cancelled)
+        let mut files = CleanFiles::select(source, &scope, self.limits, &own, is_cancelled)?;
+        if let Some(index) = load_index_of_claim(data_dir, root) {
+            add_hashes(&mut files.selection, root, &index);
+        }
+        Ok(files)
     }
 }
 
@@ -117,13 +107,15 @@ impl CopyRequest {
         };
         self.pool.provide(&request, &self.target).map(drop).map_err(|error| match error {
             Error::NoSpace { .. } => ErrorKind::StorageFull.into(),
+            // The path of the view would not help the user.
+            Error::Io { path, source, .. } if path == self.target => source,
             error => io::Error::other(error),
         })
     }
 }
 
-/// Enters the hashes that the index of a restored snapshot has, so that the files which another snapshot
-/// has in common with it are neither read nor written. `volume` is the root of the snapshot.
+/// Enters the hashes that the index of the claim in `volume` has. The files that an earlier checkout had
+/// too are then neither read nor written.
 fn add_hashes(selection: &mut Selection, volume: &Path, index: &SnapshotIndex) {
     let Ok(prefix) = selection.root.strip_prefix(volume) else { return };
     let split = |time: i64| (time.div_euclid(SECOND_NS), time.rem_euclid(SECOND_NS) as u32);

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use tenon_blobs::{IndexDirectory, SnapshotIndex};
 
-use crate::pod::runs_dir;
+use crate::views::load_index_of_claim;
 
 /// The hashes of the files in a directory.
 pub struct DirectoryIndex {
@@ -33,16 +33,4 @@ impl DirectoryIndex {
             tracing::warn!(%error, "cannot store the hashes of a workspace's files");
         }
     }
-}
-
-/// Returns the index from the last save or restore of a claim's directory.
-fn load_index_of_claim(data_dir: &Path, directory: &Path) -> Option<SnapshotIndex> {
-    let run = directory.parent()?.parent()?;
-    // Steps can write to the parents of a directory inside of a claim.
-    if run.parent()? != runs_dir(data_dir) {
-        return None;
-    }
-    let view = crate::views::pool(data_dir).open(directory).ok().flatten();
-    let name = format!("{}.index", directory.file_name()?.to_str()?);
-    view.map_or_else(|| SnapshotIndex::load(&run.join("workspaces").join(name)), |it| it.index())
 }
