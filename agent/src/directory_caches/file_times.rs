@@ -63,8 +63,7 @@ pub fn adjust(
     lock.lock()?;
     let mut is_complete = true;
     for workspace in workspaces.iter_mut() {
-        let none = Records::new();
-        let sources = workspace.scan(baselines.first().map_or(&none, |first| &first.records));
+        let sources = workspace.scan();
         is_complete &= sources.is_some();
         workspace.sources = sources.unwrap_or_default();
     }
@@ -273,13 +272,14 @@ mod tests {
 
         fn workspace(&self, is_own: bool) -> Workspace {
             let bind = Bind::new(self.0.path().join("claim"), "/source", false);
-            Workspace { bind, is_own, hidden: HashSet::new(), sources: Vec::new() }
+            let data_dir = self.0.path().to_owned();
+            Workspace { bind, data_dir, is_own, hidden: HashSet::new(), sources: Vec::new() }
         }
 
         /// Returns the baseline of a cache that is saved at the given time.
         fn save(&self, saved: i64) -> Baseline {
             let mut workspace = self.workspace(true);
-            workspace.sources = workspace.scan(&Records::new()).unwrap();
+            workspace.sources = workspace.scan().unwrap();
             let records =
                 sources::decode(&SourceState::after_steps(&[workspace], now_ns()).records);
             Baseline { records, shift: TimeShift { saved, limit: i64::MAX } }
@@ -379,11 +379,12 @@ mod tests {
     fn an_edit_of_the_user_during_the_steps_is_newer_than_the_cache() {
         let project = project(1000 * SECOND);
         let mut workspace = project.workspace(false);
-        workspace.sources = workspace.scan(&Records::new()).unwrap();
+        workspace.sources = workspace.scan().unwrap();
         // The steps have read the file, and write their output later.
         project.write("edited", "the second version", 2000 * SECOND);
         // Both writes can happen within one tick of the file system's clock.
-        workspace.sources[0].record.changed_ns -= 1;
+        let edited = workspace.sources.iter_mut().find(|it| it.path == Path::new("edited"));
+        edited.unwrap().record.changed_ns -= 1;
         let records = sources::decode(&SourceState::after_steps(&[workspace], 0).records);
         let baseline =
             Baseline { records, shift: TimeShift { saved: 3000 * SECOND, limit: i64::MAX } };
@@ -400,7 +401,7 @@ mod tests {
                 directory.find_or_create("d".repeat(250)).unwrap().into_directory().unwrap();
         }
         (0..1200).for_each(|name| directory.write(name.to_string(), b"", 0o644).unwrap());
-        assert!(project.workspace(true).scan(&Records::new()).is_none());
+        assert!(project.workspace(true).scan().is_none());
     }
 
     #[test]

@@ -1,16 +1,19 @@
 //! Lists the files of the workspaces from which a cached directory is built.
+//!
+//! Files that Git ignores are sources too: generated code and installed packages can change with old
+//! modification times, and a build would then keep its stale output.
 
 use std::collections::{HashMap, HashSet};
-use std::fs::Metadata;
-use std::io;
+use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
-use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use prost::Message as _;
-use tenon_blobs::ChunkId;
-use tenon_confined::{ConfinedDir, Visit, Visitor, WalkEntry, WalkLimits};
-use tenon_entrypoint::cache_job::modified_ns;
+use rustix::fs::FileType;
+use tenon_blobs::{
+    ChunkId, Options, Scan, ScanEntry, ScanKind, ScanLimits, SnapshotIndex, hash_files,
+};
+use tenon_task::inputs::DirectoryIndex;
 use tenon_task::pod::paths::clean;
 use tenon_task::pod::{Bind, PodPlan, runs_dir};
 use tenon_task::running_attempt::Attempt;
@@ -21,7 +24,8 @@ use tenon_tekton::v1::Step;
 /// The maximum number of files and directories that are listed in one workspace.
 const MAX_SOURCES: usize = 500_000;
 /// After the steps, the directories also have new entries, which are not sources.
-const WALK_LIMITS: WalkLimits = WalkLimits { depth: 128, entries: 4 * MAX_SOURCES };
+const MAX_SEARCHED_ENTRIES: usize = 4 * MAX_SOURCES;
+const MAX_DEPTH: usize = 128;
 /// The maximum total length of the paths that are listed in one workspace, in bytes.
 const MAX_PATH_BYTES: usize = 32 << 20;
 /// The number of bytes after which a scan identifies all further files by their sizes and times.
@@ -35,6 +39,8 @@ const MAX_HASHED_FOREIGN_BYTES: u64 = 1 << 20;
 /// A claim or a directory that the steps mount.
 pub struct Workspace {
     pub bind: Bind,
+    /// The directory of the agent, which contains the indexes.
+    pub data_dir: PathBuf,
     /// Whether the files belong to the run, so that the agent may change their times.
     pub is_own: bool,
     /// The mount points of caches and of other volumes.
@@ -68,7 +74,7 @@ pub struct Record {
     pub fingerprint: Vec<u8>,
     #[prost(int64, tag = "3")]
     pub modified_ns: i64,
-    /// While the inode and its change time stay the same, the file is not read again.
+    /// The inode and its change time show whether the steps have touched the file.
     #[prost(uint64, tag = "4")]
     pub inode: u64,
     #[prost(int64, tag = "5")]
@@ -90,10 +96,7 @@ pub fn encode(records: Vec<Record>) -> Vec<u8> {
 
 /// Decodes records. If they are damaged, there are none, so all files count as changed.
 pub fn decode(bytes: &[u8]) -> Records {
-    by_path(RecordList::decode(bytes).unwrap_or_default().records)
-}
-
-fn by_path(records: impl IntoIterator<Item = Record>) -> Records {
+    let records = RecordList::decode(bytes).unwrap_or_default().records;
     records.into_iter().map(|record| (record.path.clone(), record)).collect()
 }
 
@@ -130,187 +133,167 @@ impl Workspace {
                 }
                 let is_own = bind.source.starts_with(&run_dir)
                     || bind.source.starts_with(attempt.dir.root());
-                found.push(Workspace { bind: bind.clone(), is_own, hidden, sources: Vec::new() });
+                let (bind, data_dir) = (bind.clone(), attempt.options.data_dir.clone());
+                found.push(Workspace { bind, data_dir, is_own, hidden, sources: Vec::new() });
             }
         }
         found
     }
 
-    /// Lists the current sources. Files that `known` describes are not read. Returns `None` if
-    /// there are too many.
-    pub fn scan(&self, known: &Records) -> Option<Vec<Source>> {
-        let max_hashed = if self.is_own { MAX_HASHED_BYTES } else { MAX_HASHED_FOREIGN_BYTES };
-        Scan::new(self, known, max_hashed).run()
+    /// Lists the current sources, and only reads files that the index of the workspace does not know.
+    /// Returns `None` if there are too many.
+    pub fn scan(&self) -> Option<Vec<Source>> {
+        // The agent is about to change the times of its own files, so their hashes would be outdated.
+        let key = (!self.is_own).then(|| self.bind.source.clone());
+        let mut known = DirectoryIndex::load(&self.data_dir, &self.bind.source, key);
+        let sources = self.list(|_| true, |_| None, &mut known.index);
+        known.store();
+        sources
     }
 
     /// Lists the sources again after the steps, which have started after `ready_ns`. Only reads the
     /// files that may have changed.
     pub fn scan_again(&self, ready_ns: i64) -> Vec<Source> {
-        let known = by_path(self.sources.iter().map(|source| source.record.clone()));
         if !self.is_own {
-            return self.scan(&known).unwrap_or_default();
+            return self.scan().unwrap_or_default();
         }
-        let scan = Scan::new(self, &known, MAX_HASHED_BYTES);
-        Scan { only_known: true, known_until_ns: ready_ns, ..scan }.run().unwrap_or_default()
-    }
-}
-
-struct Scan<'a> {
-    workspace: &'a Workspace,
-    known: &'a Records,
-    max_hashed: u64,
-    only_known: bool,
-    /// A known file is not read if its status has last changed before this time.
-    known_until_ns: i64,
-    found: Vec<Source>,
-    /// The names in each directory that contains the current entry, starting with the root.
-    names: Vec<Vec<u8>>,
-    /// The positions of the links in `found`.
-    links: Vec<usize>,
-    path_bytes: usize,
-    read_bytes: u64,
-}
-
-impl<'a> Scan<'a> {
-    fn new(workspace: &'a Workspace, known: &'a Records, max_hashed: u64) -> Scan<'a> {
-        let found = Vec::new();
-        Scan {
-            workspace,
-            known,
-            max_hashed,
-            only_known: false,
-            known_until_ns: i64::MIN,
-            found,
-            names: vec![Vec::new()],
-            links: Vec::new(),
-            path_bytes: 0,
-            read_bytes: 0,
-        }
-    }
-
-    fn run(mut self) -> Option<Vec<Source>> {
-        // The mount of a single file has no sources.
-        let Ok(root) = self.workspace.bind.open_directory() else { return Some(Vec::new()) };
-        let top = root.find(".").ok()?.metadata;
-        root.walk(WALK_LIMITS, &mut self).ok()?;
-        self.add_directory(Path::new(""), &top);
-        self.resolve_links(&root)
-    }
-
-    fn resolve_links(mut self, root: &ConfinedDir) -> Option<Vec<Source>> {
-        for index in self.links {
-            let link = &mut self.found[index];
-            link.leads_to = root.find(&link.path).ok().map(|entry| entry.path);
-            self.path_bytes += link.leads_to.as_ref().map_or(0, |path| path.as_os_str().len());
-            if self.path_bytes > MAX_PATH_BYTES {
-                return None;
-            }
-        }
-        Some(self.found)
-    }
-
-    fn add_directory(&mut self, path: &Path, metadata: &Metadata) {
-        let names = self.names.pop().unwrap_or_default();
-        self.add(path.to_owned(), metadata, fingerprint(metadata, &names));
-    }
-
-    fn add_file(&mut self, entry: &WalkEntry<'_>) {
-        let metadata = entry.metadata;
-        let path = entry.path.to_owned();
-        if metadata.is_symlink() {
-            let target = entry.read_link().unwrap_or_default();
-            self.links.push(self.found.len());
-            return self.add(path, metadata, fingerprint(metadata, target.as_os_str().as_bytes()));
-        }
-        let changed = changed_ns(metadata);
-        let known = self.known.get(&self.path_in_steps(&path));
-        let known = known.filter(|known| {
-            known.inode == metadata.ino()
-                && (known.changed_ns == changed || changed <= self.known_until_ns)
-        });
-        let digest = known.map(|known| known.fingerprint.clone()).unwrap_or_else(|| {
-            let is_read = metadata.len() < self.max_hashed && self.read_bytes < MAX_READ_BYTES;
-            self.read_bytes += if is_read { metadata.len() } else { 0 };
-            let file = is_read.then(|| entry.open_file());
-            match file.map(|file| ChunkId::of_stream(io::Read::take(file?, metadata.len()))) {
-                Some(Ok(hash)) => fingerprint(metadata, &hash.0),
-                _ => {
-                    let status = format!("{} {}", metadata.len(), modified_ns(metadata));
-                    fingerprint(metadata, status.as_bytes())
-                }
-            }
-        });
-        self.add(path, metadata, digest);
-    }
-
-    fn add(&mut self, path: PathBuf, found: &Metadata, digest: Vec<u8>) {
-        let record = Record {
-            path: self.path_in_steps(&path),
-            fingerprint: digest,
-            modified_ns: modified_ns(found),
-            inode: found.ino(),
-            changed_ns: changed_ns(found),
+        let known: HashMap<&OsStr, &Record> =
+            self.sources.iter().map(|source| (source.path.as_os_str(), &source.record)).collect();
+        let known_fingerprint = |entry: &ScanEntry| {
+            let (known, changed_ns) =
+                (known.get(entry.path.as_os_str())?, to_ns(entry.state.ctime));
+            let is_unchanged = known.inode == entry.state.inode
+                && (known.changed_ns == changed_ns || changed_ns <= ready_ns);
+            is_unchanged.then(|| known.fingerprint.clone())
         };
-        self.path_bytes += record.path.len();
-        let is_directory = found.is_dir();
-        // A file with several names can also have a name outside of the workspace.
-        let is_movable = self.workspace.is_own && (is_directory || found.nlink() == 1);
-        self.found.push(Source {
-            path,
-            record,
-            size: found.len(),
-            attributes: (found.uid(), found.gid(), found.mode(), found.nlink()),
-            is_directory,
-            is_movable,
-            leads_to: None,
-        });
+        let is_known = |path: &Path| known.contains_key(path.as_os_str());
+        self.list(is_known, known_fingerprint, &mut SnapshotIndex::default()).unwrap_or_default()
     }
 
-    fn path_in_steps(&self, path: &Path) -> Vec<u8> {
-        [self.workspace.bind.target.as_bytes(), b"/", path.as_os_str().as_bytes()].concat()
+    fn list(
+        &self,
+        is_wanted: impl Fn(&Path) -> bool + Sync,
+        known_fingerprint: impl Fn(&ScanEntry) -> Option<Vec<u8>>,
+        index: &mut SnapshotIndex,
+    ) -> Option<Vec<Source>> {
+        // The mount of a single file has no sources.
+        let Ok(root) = self.bind.open_directory() else { return Some(Vec::new()) };
+        let is_selected =
+            |entry: &ScanEntry| !self.is_hidden(&entry.path) && is_wanted(&entry.path);
+        let limits =
+            ScanLimits { depth: MAX_DEPTH, entries: MAX_SEARCHED_ENTRIES, ..ScanLimits::default() };
+        let mut scan = Scan::of(&root, &self.bind.source, &is_selected, (), limits).ok()?;
+        let prefix_bytes = self.bind.target.len() + 1;
+        let mut path_bytes: usize =
+            scan.entries.iter().map(|entry| prefix_bytes + entry.path.as_os_str().len()).sum();
+        if scan.entries.len() > MAX_SOURCES || path_bytes > MAX_PATH_BYTES {
+            return None;
+        }
+        let mut names = self.names_by_directory(&scan);
+        let max_hashed = if self.is_own { MAX_HASHED_BYTES } else { MAX_HASHED_FOREIGN_BYTES };
+        let (mut sources, mut read_bytes) = (Vec::new(), 0);
+        for entry in std::mem::take(&mut scan.entries) {
+            let digest = match &entry.kind {
+                ScanKind::Directory => {
+                    fingerprint(&entry, &names.remove(&entry.path).unwrap_or_default())
+                }
+                ScanKind::Symlink(target) => fingerprint(&entry, target.as_os_str().as_bytes()),
+                _ if let Some(known) = known_fingerprint(&entry) => known,
+                ScanKind::File if entry.state.size < max_hashed => {
+                    let is_indexed = index.hash(&entry.path, &entry.state).is_some();
+                    if is_indexed || read_bytes < MAX_READ_BYTES {
+                        read_bytes += if is_indexed { 0 } else { entry.state.size };
+                        scan.entries.push(entry);
+                        continue;
+                    }
+                    fingerprint_of_file(&entry)
+                }
+                _ => fingerprint_of_file(&entry),
+            };
+            let mut source = self.describe(&entry, digest);
+            if matches!(entry.kind, ScanKind::Symlink(_)) {
+                source.leads_to = root.find(&entry.path).ok().map(|target| target.path);
+                path_bytes += source.leads_to.as_ref().map_or(0, |path| path.as_os_str().len());
+                if path_bytes > MAX_PATH_BYTES {
+                    return None;
+                }
+            } else if entry.is_file() {
+                // The index keeps what it knows about these files.
+                scan.left_out.push(entry.path);
+            }
+            sources.push(source);
+        }
+        hash_files(&mut scan, index, &Options::default()).ok()?;
+        sources.extend(scan.entries.iter().map(|it| self.describe(it, fingerprint_of_file(it))));
+        Some(sources)
+    }
+
+    fn is_hidden(&self, path: &Path) -> bool {
+        // No build depends on the times of Git's objects.
+        self.hidden.contains(path) || path.ends_with(".git/objects")
+    }
+
+    /// Returns the sorted names in each directory, also of entries that the scan has not selected.
+    fn names_by_directory(&self, scan: &Scan) -> HashMap<PathBuf, Vec<u8>> {
+        let others = scan.left_out.iter().chain(&scan.unreadable).filter(|it| !self.is_hidden(it));
+        let mut names: HashMap<&OsStr, Vec<&OsStr>> = HashMap::new();
+        for path in scan.entries.iter().map(|entry| &entry.path).chain(others) {
+            if let Some((parent, name)) = path.parent().zip(path.file_name()) {
+                names.entry(parent.as_os_str()).or_default().push(name);
+            }
+        }
+        let join = |(parent, mut names): (&OsStr, Vec<&OsStr>)| {
+            names.sort_unstable();
+            let bytes = names.iter().flat_map(|name| name.as_bytes().iter().copied().chain([0]));
+            (PathBuf::from(parent), bytes.collect::<Vec<u8>>())
+        };
+        names.into_iter().map(join).collect()
+    }
+
+    fn describe(&self, entry: &ScanEntry, fingerprint: Vec<u8>) -> Source {
+        let record = Record {
+            path: [self.bind.target.as_bytes(), b"/", entry.path.as_os_str().as_bytes()].concat(),
+            fingerprint,
+            modified_ns: to_ns(entry.state.mtime),
+            inode: entry.state.inode,
+            changed_ns: to_ns(entry.state.ctime),
+        };
+        Source {
+            path: entry.path.clone(),
+            record,
+            size: entry.state.size,
+            attributes: (entry.meta.uid, entry.meta.gid, full_mode(entry), entry.links),
+            is_directory: entry.is_directory(),
+            // A file with several names can also have a name outside of the workspace.
+            is_movable: self.is_own && (entry.is_directory() || entry.links == 1),
+            leads_to: None,
+        }
     }
 }
 
-impl Visitor for Scan<'_> {
-    fn enter(&mut self, entry: &WalkEntry<'_>) -> io::Result<Visit> {
-        // No build depends on the times of Git's objects.
-        if self.workspace.hidden.contains(entry.path) || entry.path.ends_with(".git/objects") {
-            return Ok(Visit::Skip);
-        }
-        if let Some(names) = self.names.last_mut() {
-            names.extend_from_slice(entry.name.as_bytes());
-            names.push(0);
-        }
-        if self.only_known && !self.known.contains_key(&self.path_in_steps(entry.path)) {
-            return Ok(Visit::Skip);
-        }
-        if self.found.len() >= MAX_SOURCES || self.path_bytes > MAX_PATH_BYTES {
-            return Err(io::ErrorKind::QuotaExceeded.into());
-        }
-        if entry.metadata.is_dir() {
-            self.names.push(Vec::new());
-        } else {
-            self.add_file(entry);
-        }
-        Ok(Visit::Enter)
-    }
-
-    fn leave(&mut self, directory: &WalkEntry<'_>) -> io::Result<()> {
-        self.add_directory(directory.path, directory.metadata);
-        Ok(())
-    }
-
-    fn unreadable(&mut self, _path: &Path, _error: io::Error) -> io::Result<()> {
-        Ok(())
-    }
+/// Identifies a file by its hash, or by its size and time if it was not read.
+fn fingerprint_of_file(entry: &ScanEntry) -> Vec<u8> {
+    let status = || format!("{} {}", entry.state.size, to_ns(entry.state.mtime)).into_bytes();
+    fingerprint(entry, &entry.hash().map_or_else(status, |hash| hash.0.to_vec()))
 }
 
 /// Hashes the content of a file together with its type, and with whether it is executable.
-fn fingerprint(metadata: &Metadata, content: &[u8]) -> Vec<u8> {
-    let kind = (metadata.mode() & 0o170_100).to_le_bytes();
+fn fingerprint(entry: &ScanEntry, content: &[u8]) -> Vec<u8> {
+    let kind = (full_mode(entry) & 0o170_100).to_le_bytes();
     ChunkId::of(&[&kind[..], content].concat()).0[..16].to_vec()
 }
 
-fn changed_ns(metadata: &Metadata) -> i64 {
-    metadata.ctime().saturating_mul(1_000_000_000).saturating_add(metadata.ctime_nsec())
+/// Returns the permissions with the bits for the type.
+fn full_mode(entry: &ScanEntry) -> u32 {
+    let kind = match entry.kind {
+        ScanKind::Directory => FileType::Directory,
+        ScanKind::File => FileType::RegularFile,
+        ScanKind::Symlink(_) => FileType::Symlink,
+        _ => FileType::Fifo,
+    };
+    kind.as_raw_mode() | u32::from(entry.meta.mode)
+}
+
+fn to_ns((seconds, nanoseconds): (i64, u32)) -> i64 {
+    seconds.saturating_mul(1_000_000_000).saturating_add(nanoseconds.into())
 }
