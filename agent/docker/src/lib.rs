@@ -508,7 +508,7 @@ impl Backend for DockerBackend {
                     return tracing::warn!(%error, "cannot access the directory of an attempt");
                 }
             };
-            tenon_task::inputs::remove_views(&dir).await;
+            tenon_task::inputs::remove_views(&self.options, &dir).await;
             clean_copy::release(&self.options, self.cache_support(), &dir).await;
             self.remove_directories(&dir).await;
         })

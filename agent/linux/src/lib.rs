@@ -428,7 +428,7 @@ impl Backend for HostBackend {
             if self.options.keep {
                 return;
             }
-            tenon_task::inputs::remove_views(&dir).await;
+            tenon_task::inputs::remove_views(&self.options, &dir).await;
             clean_copy::release(&self.options, self.cache_support(), &dir).await;
             if let Err(error) = self.remove_attempt(&dir).await {
                 tracing::warn!(%error, "cannot remove the directory of an attempt");

@@ -62,6 +62,7 @@ use self::state::State;
 pub use self::view::View;
 use self::workspace::Workspace;
 use self::write_back::{apply_changes, find_changes, not_applied};
+use crate::backend::BackendOptions;
 use crate::clock::now_ms;
 use crate::containers::Containers;
 use crate::directories::remove_tree_async;
@@ -123,9 +124,8 @@ fn inputs_dir(dir: &PodDir) -> PathBuf {
 
 /// Returns the views of an attempt that has ended to the pool. They can have so many files that this
 /// must not block the thread of other attempts. The backend reports errors when it removes the rest.
-pub async fn remove_views(dir: &PodDir) {
-    let Some(data_dir) = dir.root().ancestors().nth(2) else { return };
-    let _ = release_views(crate::views::pool(data_dir), inputs_dir(dir)).await;
+pub async fn remove_views(options: &BackendOptions, dir: &PodDir) {
+    let _ = release_views(options.views.pool(), inputs_dir(dir)).await;
 }
 
 async fn release_views(pool: Pool, dir: PathBuf) -> io::Result<()> {
@@ -330,15 +330,22 @@ pub struct Reports {
 }
 
 /// Applies the changes in the views of an attempt to its workspaces, and saves them for the cache if
-/// the attempt has succeeded. No container may be running. `has_run` says whether the attempt has
-/// ended without a [`Failure`].
+/// the attempt has succeeded. An interrupted attempt changes nothing. No step may be running.
 pub async fn after_steps<C: Containers>(
     containers: &C,
     plan: &PodPlan,
-    has_run: bool,
+    failure: Option<&Failure>,
     reports: Reports,
 ) -> Result<(), Failure> {
     record_outputs_of_full_run(containers.attempt(), plan).await;
+    let has_run = failure.is_none();
+    match failure {
+        Some(Failure::Infra { .. } | Failure::Files(_)) => return Ok(()),
+        Some(Failure::Stopped) if containers.attempt().cancel.leaving.is_cancelled() => {
+            return Ok(());
+        }
+        _ => {}
+    }
     let result = apply_and_save(containers, plan, has_run, reports).await;
     // The outcome of the attempt only contains its first failure.
     if let Err(Failure::Refused { message, .. } | Failure::Infra { message, .. }) = &result

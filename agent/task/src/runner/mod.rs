@@ -359,7 +359,7 @@ async fn conclude<C: Containers>(
     reports: inputs::Reports,
 ) -> Outcome {
     let attempt = containers.attempt();
-    let applied = inputs::after_steps(containers, plan, ran.is_ok(), reports).await;
+    let applied = inputs::after_steps(containers, plan, ran.as_ref().err(), reports).await;
     ran = ran.and(applied);
     if let Some(caches) = attempt.sink.directory_caches() {
         let finished = caches.finish(attempt, plan, ran.is_ok()).await;
