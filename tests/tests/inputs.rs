@@ -4,11 +4,12 @@ use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
+use rustix::process::Signal;
 use serde_json::{Value, json};
 use tenon_tests::containers::{Mode, USER};
 use tenon_tests::fleet::Fleet;
 use tenon_tests::terminal::Terminal;
-use tenon_tests::{CommandOutput, Tenon, finish, wait_until};
+use tenon_tests::{CommandOutput, Tenon, children_of, finish, signal, wait_until};
 
 /// Builds `src/a`, and writes a random ID, so that each real run has other outputs.
 const BUILD: &str = "mkdir -p dist; cat src/a > dist/app; (echo 1..1; echo ok 1) > dist/tests.tap
@@ -305,6 +306,51 @@ fn a_cluster_skips_a_task_after_an_unrelated_change_and_survives_a_restart() {
     let output = output.expect(0);
     assert_eq!(output.log(), ["waiting", "kept"]);
     assert_cache_status(&output, "build", "not-cached");
+}
+
+#[test]
+fn an_interrupted_task_leaves_no_changes_even_without_snapshots() {
+    let fleet = Fleet::start_on(Tenon::containers(), 1, &[]);
+    let script = "if [ $TENON_ATTEMPT = 1 ]; then touch half; echo waiting; sleep 600; fi; ls";
+    let mut build = task("build", Some("src"), script);
+    build["retries"] = 1.into();
+    let run = run_with_claim(&[task("checkout", None, "touch src"), build]);
+    let mut run: Value = serde_json::from_str(&run).unwrap();
+    run["metadata"]["annotations"] = json!({"tenon.dev/workspace-snapshots": "never"});
+    let (child, out) = fleet.start_run(&run.to_string(), &[]);
+    wait_until("the step to wait", || read(&out).contains("\"waiting\""));
+    let steps = fleet.launchers().into_iter().flat_map(children_of);
+    steps.for_each(|process| signal(process, Signal::KILL));
+    let output =
+        CommandOutput { code: finish(child).code, stdout: read(&out), stderr: String::new() };
+    assert_eq!(output.expect(0).log(), ["waiting", "src"]);
+}
+
+#[test]
+fn steps_can_rename_directories_and_use_hard_links_in_their_view() {
+    let tenon = Tenon::containers();
+    let path = |name: &str| tenon.dir().join("app").join(name);
+    let script =
+        "mv src/old src/new; echo two >> src/a; rm -r src/again; mkdir src/again; cat src/b";
+    let yaml = pipeline(&[task("build", Some("src"), script)]);
+    for status in ["stored", "hit"] {
+        tenon.file("app/src/a", "one ");
+        tenon.file("app/src/old/c", "moved");
+        tenon.file("app/src/again/d", "removed");
+        fs::hard_link(path("src/a"), path("src/b")).unwrap();
+        let output = tenon.run(&yaml, &["-w", "source=app", "-o", "json"]).expect(0);
+        assert_cache_status(&output, "build", status);
+        assert_eq!(read(&path("src/b")), "one two\n");
+        assert_eq!(fs::metadata(path("src/b")).unwrap().nlink(), 2);
+        assert_eq!(read(&path("src/new/c")), "moved");
+        assert!(!path("src/old").exists() && !path("src/again/d").exists());
+        fs::remove_dir_all(path("src")).unwrap();
+    }
+    // Changing a directory is not replacing it, so its other files are no obstacle.
+    tenon.file("app/src/a", "one");
+    tenon.file("app/src/unseen", "kept");
+    let yaml = pipeline(&[task("other", Some("src/a"), "touch src/added")]);
+    tenon.run(&yaml, &["-w", "source=app"]).expect(0);
 }
 
 #[test]
