@@ -363,6 +363,8 @@ impl MainLoop {
             masks_late_secrets: true,
             limits_hosts: self.backend.can_limit_hosts(),
             restricts_steps: true,
+            // The session adds this field.
+            cluster_id: String::new(),
             // A comparison would use up one of the tasks of an agent with a limit.
             compares_inputs: self.workspaces.can_move()
                 && self.backend.cache_support().is_some()

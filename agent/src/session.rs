@@ -195,11 +195,17 @@ async fn run_session(
     let mut first_due = false;
     let said_goodbye = Arc::new(AtomicBool::new(false));
     let goodbye_flag = said_goodbye.clone();
+    let known_cluster = cluster.clone().or_else(|| read_cluster(options.cluster_file.as_deref()?));
     let said = futures_util::stream::poll_fn(move |context| {
         if std::mem::take(&mut first_due) {
             return Poll::Ready(Some(heartbeat(&first, &reported)));
         }
-        let next = said.poll_recv(context);
+        let mut next = said.poll_recv(context);
+        if let Poll::Ready(Some(AgentMessage { message })) = &mut next
+            && let Some(agent_message::Message::Hello(hello)) = message
+        {
+            hello.cluster_id = known_cluster.clone().unwrap_or_default();
+        }
         if let Poll::Ready(Some(AgentMessage { message })) = &next
             && matches!(message, Some(agent_message::Message::Goodbye(_)))
         {
@@ -296,13 +302,18 @@ async fn run_session(
     }
 }
 
+/// Returns the cluster ID that a file contains.
+#[expect(clippy::disallowed_methods, reason = "no container mounts this file")]
+fn read_cluster(file: &Path) -> Option<String> {
+    // The newline shows that the file was written completely.
+    Some(std::fs::read_to_string(file).ok()?.strip_suffix('\n')?.to_owned())
+}
+
 /// Returns the cluster ID that a file contains. If there is none, stores and returns `current`.
 #[expect(clippy::disallowed_methods, reason = "no container mounts this file")]
 fn read_or_store_cluster(file: &Path, current: &str) -> String {
-    let stored = std::fs::read_to_string(file).unwrap_or_default();
-    // The newline shows that the file was written completely.
-    if let Some(cluster) = stored.strip_suffix('\n') {
-        return cluster.to_owned();
+    if let Some(cluster) = read_cluster(file) {
+        return cluster;
     }
     if let Err(error) = std::fs::write(file, format!("{current}\n")) {
         tracing::warn!(%error, "cannot store the ID of the cluster");

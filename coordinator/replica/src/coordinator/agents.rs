@@ -23,7 +23,11 @@ use crate::report_size::limit_report;
 use crate::wire;
 
 impl Coordinator {
-    pub(super) fn open_agent_session(&mut self, session: SessionId, hello: Hello) -> Result<()> {
+    pub(super) fn open_agent_session(
+        &mut self,
+        session: SessionId,
+        mut hello: Hello,
+    ) -> Result<()> {
         if self.leading.is_none() {
             self.outputs.push(Output::Close(session, CloseReason::NotLeader));
             return Ok(());
@@ -41,6 +45,11 @@ impl Coordinator {
         if self.duties.is_late(&hello) {
             self.outputs.push(Output::Close(session, CloseReason::Late));
             return Ok(());
+        }
+        // After a restore, the agent only learns the new ID, and returns as another incarnation. An
+        // attempt in this session would count as interrupted, although it has never started.
+        if !hello.cluster_id.is_empty() && hello.cluster_id != self.replica.meta().cluster {
+            hello.slots = 0;
         }
         let offer = Offer::of(&hello);
         let known = known.filter(|known| known.incarnation == hello.incarnation);
