@@ -11,7 +11,7 @@ use tenon_task::clock::now_ms;
 use tokio::sync::watch;
 
 use super::api::{API_BACKOFF, Api, LineChunks, Resource, encode};
-use super::error::ApiErrorKind;
+use super::error::{ApiError, ApiErrorKind};
 use super::record_writer::{KnownLines, RecordWriter};
 use super::state::{ContainerResult, parse_time};
 
@@ -94,6 +94,7 @@ impl ContainerLog {
         let mut delays = API_BACKOFF.delays();
         let mut ended_well = false;
         loop {
+            self.record.wait_for_room().await?;
             // After the container has ended, its log is complete. The next request is then the last
             // one.
             let is_last = self.result.borrow_and_update().is_some();
@@ -139,7 +140,7 @@ impl ContainerLog {
         &mut self,
         follow: bool,
         gaps: &mut GapDetector,
-    ) -> io::Result<Result<(), super::error::ApiError>> {
+    ) -> io::Result<Result<(), ApiError>> {
         let since = self
             .record
             .position
@@ -185,6 +186,10 @@ impl ContainerLog {
                     }
                     return Ok(Ok(()));
                 }
+            }
+            if self.record.is_full()? {
+                let message = "too much output waits to be sent";
+                return Ok(Err(ApiError::new(ApiErrorKind::Unavailable, message)));
             }
         }
     }

@@ -10,11 +10,20 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
-use std::os::unix::fs::FileExt as _;
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::Path;
+use std::time::{Duration, SystemTime};
 
 use serde::{Deserialize, Serialize};
 use tenon_entrypoint::frame::{Frame, Reader, Stream};
+
+/// The disk space in bytes that a record file may take on any disk.
+const MIN_SIZE_LIMIT: u64 = 16 << 20;
+/// A larger record file takes at most the free space divided by this number. The limit is generous,
+/// because a step in the cluster does not wait for the agent, and its node deletes old lines.
+const FREE_SPACE_DIVISOR: u64 = 4;
+/// The interval at which the size of a full record file is checked.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A cursor into a container's log that marks how much has been copied to the record file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -149,6 +158,28 @@ impl RecordWriter {
         // frames unreadable.
         self.position.length += frames.used() as u64;
         self.record.set_len(self.position.length)
+    }
+
+    /// Returns whether the output that is not reported yet takes too much of the disk.
+    pub fn is_full(&self) -> io::Result<bool> {
+        let taken = self.record.metadata()?.blocks() * 512;
+        if taken < MIN_SIZE_LIMIT {
+            return Ok(false);
+        }
+        let disk = rustix::fs::fstatvfs(&self.record)?;
+        let free = disk.f_bavail.saturating_mul(disk.f_frsize);
+        Ok(disk.f_blocks > 0 && taken > free / FREE_SPACE_DIVISOR)
+    }
+
+    /// Waits until the record file is no longer full. Like an entrypoint, it touches the file
+    /// meanwhile, so that the reader frees its space.
+    pub async fn wait_for_room(&self) -> io::Result<()> {
+        while self.is_full()? {
+            let now = SystemTime::now();
+            self.record.set_times(fs::FileTimes::new().set_accessed(now).set_modified(now))?;
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+        Ok(())
     }
 
     /// Appends an entry, such as the end of the container, to the record file.
