@@ -461,6 +461,10 @@ impl Backend for DockerBackend {
         Box::pin(runner::adopt(&self.options, attempt, marks, sink, cancel, make))
     }
 
+    fn count_writing_attempts(&self) -> Option<u64> {
+        Some(self.options.writing_attempts.count())
+    }
+
     fn lend(&self, directories: Vec<PathBuf>) -> BoxFuture<'_, Result<(), BackendError>> {
         Box::pin(self.record_directories(directories))
     }

@@ -366,6 +366,10 @@ impl Backend for HostBackend {
         Box::pin(runner::adopt(&self.options, attempt, marks, sink, cancel, make))
     }
 
+    fn count_writing_attempts(&self) -> Option<u64> {
+        Some(self.options.writing_attempts.count())
+    }
+
     fn lend(&self, directories: Vec<PathBuf>) -> BoxFuture<'_, Result<(), BackendError>> {
         Box::pin(async move {
             let Some(runtime) = self.runtime_with_users() else { return Ok(()) };

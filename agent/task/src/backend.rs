@@ -132,6 +132,11 @@ pub trait Backend: Send + Sync {
         true
     }
 
+    /// Returns the number of attempts so far that may have changed a workspace, if it is known.
+    fn count_writing_attempts(&self) -> Option<u64> {
+        None
+    }
+
     /// Gives steps access to directories of the current user, even if the steps run as other users.
     /// [`Backend::take_back`] ends the access.
     fn lend(&self, _directories: Vec<PathBuf>) -> BoxFuture<'_, Result<(), BackendError>> {

@@ -12,6 +12,7 @@ use crate::owner::Owner;
 use crate::policy::Policy;
 use crate::shell::OnFailure;
 use crate::views::Views;
+use crate::writing_attempts::WritingAttempts;
 
 /// The options that all backends have in common.
 #[derive(Clone, Debug, Default)]
@@ -41,6 +42,7 @@ pub struct BackendOptions {
     pub connection_check: Option<Arc<dyn ConnectionCheck>>,
     /// Set by each backend that stores the files of attempts on this machine.
     pub views: Views,
+    pub writing_attempts: WritingAttempts,
 }
 
 /// Checks whether a backend can connect the network of a task to other machines.

@@ -59,6 +59,7 @@ mod task_files;
 pub mod test_reports;
 pub mod transfers;
 pub mod views;
+pub mod writing_attempts;
 pub mod write_access;
 
 pub use backend_options::ConnectionCheck;

@@ -291,6 +291,9 @@ async fn use_cached_result<C: Containers>(
         let changes = effects.clone();
         let write = move |files: &mut InputFiles| files.apply_cached(&changes);
         apply_changes(containers, worker, plan, &effects, write).await?;
+        if effects.workspaces.iter().all(|workspace| workspace.changes.is_empty()) {
+            attempt.options.writing_attempts.remove();
+        }
         report_hit(attempt, candidate, &effects).await;
         return Err(Failure::Known);
     }

@@ -67,6 +67,7 @@ pub async fn run<'a, C: InteractiveContainers + 'a>(
     cancel: &'a Cancel,
     containers: impl FnOnce(Attempt<'a>) -> C,
 ) -> Outcome {
+    options.writing_attempts.add();
     let id = task.attempt.clone().unwrap_or_default();
     let key = attempt_key(&id);
     let dir = match PodDir::create(&options.data_dir, &key, &options.owner) {
@@ -92,6 +93,7 @@ pub async fn adopt<'a, C: Containers + 'a>(
     cancel: &'a Cancel,
     containers: impl FnOnce(Attempt<'a>) -> C,
 ) -> Outcome {
+    options.writing_attempts.add();
     let key = attempt_key(id);
     let dir = match PodDir::of(&options.data_dir, &key) {
         Ok(dir) => dir,
