@@ -78,7 +78,14 @@ impl SavedState {
                 "a step has deleted the files that were saved before the run",
             )
         })?;
+        let is_untouched = self.writing_attempts.is_some()
+            && self.writing_attempts == self.backend.count_writing_attempts();
         for ((path, saved), directory) in self.saved.iter().zip(&mut record.directories) {
+            if is_untouched {
+                (directory.changes, directory.end) =
+                    (Some(Default::default()), Some(Default::default()));
+                continue;
+            }
             super::check_bound_directory(path)?;
             let before = Arc::new(Inventory::of_snapshot(saved.id, &saved.description)?);
             let scope = ScanScope::of_snapshot(&before, "");

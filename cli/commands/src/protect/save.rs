@@ -38,6 +38,8 @@ pub struct SavedState {
     pub(super) limits: ProtectArgs,
     /// The backend that executes the steps, and gives them access to the directories.
     pub(super) backend: Arc<dyn Backend>,
+    /// The value of [`Backend::count_writing_attempts`] before the run.
+    pub(super) writing_attempts: Option<u64>,
     /// The heartbeat that records when this process was last alive. `None` if no directories were
     /// backed up.
     pub(super) heartbeat: Option<Heartbeat>,
@@ -80,8 +82,18 @@ pub async fn save_before(
     }
     if directories.is_empty() && copied.is_empty() {
         let (saved, copies, limits) = (Vec::new(), Vec::new(), limits.clone());
-        let (heartbeat, packs) = (None, None);
-        return Ok(SavedState { store, run, saved, copies, limits, backend, heartbeat, packs });
+        let (writing_attempts, heartbeat, packs) = (None, None, None);
+        return Ok(SavedState {
+            store,
+            run,
+            saved,
+            copies,
+            limits,
+            backend,
+            writing_attempts,
+            heartbeat,
+            packs,
+        });
     }
     let job = SaveJob {
         store,
@@ -209,6 +221,7 @@ impl SaveJob {
             saved,
             copies,
             limits: self.limits,
+            writing_attempts: self.backend.count_writing_attempts(),
             backend: self.backend,
             heartbeat,
             packs: Some(packs),
