@@ -41,7 +41,7 @@ Suites:
     --quick        Measure for a shorter time (control-plane and fleet)
     --only NAME    Only this measurement; can be repeated (control-plane and fleet)
     --size PERCENT Size of the loads of files, readers, writers, commit, merge, backlog,
-                   neighbour and agents (fleet), and of events (control-plane)
+                   neighbour, agents and output (fleet), and of events (control-plane)
                    [default: 100, or 10 with --quick]
   planning       The placement of tasks on agents, without a cluster
   push           From `git push` to the commit status, compared with a fresh local clone
