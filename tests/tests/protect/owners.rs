@@ -165,3 +165,28 @@ fn settings_for_git_that_a_task_has_stay_its_own() {
         tenon.run(&task(script).replace("image: x", own), &["-w", "source=project", "-o", "json"]);
     assert_eq!(said.expect(0).log(), ["dubious ownership"]);
 }
+
+#[test]
+fn a_change_with_the_same_size_and_time_is_found_while_the_files_are_lent() {
+    let tenon = Tenon::docker().of_user(USER);
+    let dir = repository(&tenon);
+    let yaml = r#"
+apiVersion: tekton.dev/v1
+kind: Task
+metadata: {name: forge}
+spec:
+  workspaces: [{name: source}]
+  stepTemplate: {image: busybox, workingDir: $(workspaces.source.path)}
+  steps:
+  - {name: as-user, securityContext: {runAsUser: 65532}, script: touch note}
+  - name: as-root
+    script: cp -p README /tmp/old; echo 'of them' > README; touch -r /tmp/old README
+"#;
+    // BusyBox only copies whole seconds.
+    let readme = fs::File::open(dir.join("README")).unwrap();
+    readme.set_modified(std::time::UNIX_EPOCH).unwrap();
+    let said = tenon.run(yaml, &["-w", "source=project"]).expect(0);
+    assert!(said.stderr.contains("has changed 1 file in "), "{}", said.stderr);
+    tenon.tenon(&["runs", "restore"]).expect(0);
+    assert_eq!(fs::read_to_string(dir.join("README")).unwrap(), "of mine\n");
+}
