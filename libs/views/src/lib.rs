@@ -31,4 +31,4 @@ pub use pool::Pool;
 pub use request::{Request, Source};
 pub use tenon_blobs::trees::Access;
 pub use tenon_blobs::{Error, Result};
-pub use view::{UnchangedFiles, View};
+pub use view::View;

@@ -1,6 +1,5 @@
 //! The description of an existing view.
 
-use std::fs::Metadata;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -14,22 +13,11 @@ use crate::{Pool, Result, TouchedPaths};
 /// A view that a pool has provided. Dropping this value does not release it.
 #[derive(Clone, Debug)]
 pub struct View {
-    index_file: PathBuf,
+    pub(crate) index_file: PathBuf,
     overlay_dir: Option<PathBuf>,
     is_snapshot: bool,
     bytes: u64,
     pub(crate) changed_originals: Vec<PathBuf>,
-}
-
-/// Recognises the files of a view that still have the content of their source.
-#[derive(Debug)]
-pub struct UnchangedFiles(SnapshotIndex);
-
-impl UnchangedFiles {
-    /// `path` is relative to the view, and `found` is the current metadata of this entry.
-    pub fn contains(&self, path: &Path, found: &Metadata) -> bool {
-        found.is_file() && self.0.hash(path, &found.into()).is_some()
-    }
 }
 
 impl View {
@@ -62,10 +50,6 @@ impl View {
     /// snapshot has one.
     pub fn index(&self) -> Option<SnapshotIndex> {
         self.is_snapshot.then(|| SnapshotIndex::load(&self.index_file)).flatten()
-    }
-
-    pub fn unchanged_files(&self) -> UnchangedFiles {
-        UnchangedFiles(SnapshotIndex::load(&self.index_file).unwrap_or_default())
     }
 
     /// Lists the entries that may have changed. Returns `None` if this can be any entry.
