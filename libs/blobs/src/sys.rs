@@ -185,6 +185,14 @@ pub fn file_state(stat: &Stat) -> FileState {
     }
 }
 
+/// Returns whether the files in a directory can change without getting another [`FileState`]. A file
+/// system in memory does not notice writes through a memory map.
+pub fn hides_changes(dir: impl AsFd) -> bool {
+    /// The magic numbers of tmpfs and ramfs.
+    const MEMORY_FILE_SYSTEMS: [i128; 2] = [0x0102_1994, 0x8584_58f6];
+    fs::fstatfs(dir).is_ok_and(|found| MEMORY_FILE_SYSTEMS.contains(&i128::from(found.f_type)))
+}
+
 /// Removes an entry. Removes a directory with its content.
 pub fn remove(at: impl AsFd, name: &[u8]) -> Result<()> {
     match fs::unlinkat(&at, name, AtFlags::empty()) {

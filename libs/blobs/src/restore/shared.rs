@@ -51,7 +51,7 @@ impl<'a> RestoreContext<'a> {
             top,
             snapshot,
             store,
-            previous,
+            previous: previous.filter(|_| !sys::hides_changes(top)),
             options,
             is_tree: false,
             selection: None,

@@ -119,7 +119,7 @@ pub fn save_scan(
     let skipped = roles.iter().filter(|role| **role == Role::Skipped).count();
     store.begin_save(previous.and_then(SnapshotIndex::snapshot))?;
     let upload = Upload::new(store, options);
-    reuse::find_unchanged(scan, previous);
+    reuse::find_unchanged(scan, previous, options)?;
     reuse::keep_usable(scan, &roles, &upload, options)?;
     let too_large = limit::leave_out(&scan.entries, &mut roles, options);
     count_files(scan, &roles, options);
@@ -172,7 +172,7 @@ pub fn save_scan(
 /// Returns an error if reading a file fails for another reason.
 pub fn hash_files(scan: &mut Scan, index: &mut SnapshotIndex, options: &Options) -> Result<u64> {
     let mut roles = roles::assign(&scan.entries, options);
-    reuse::find_unchanged(scan, Some(index));
+    reuse::find_unchanged(scan, Some(index), options)?;
     let upload = Upload::new(&DiscardingStore, options);
     let read_bytes = read::read_unknown(scan, &mut roles, &DiscardingStore, &upload, options)?;
     index.update(scan);

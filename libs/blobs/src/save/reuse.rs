@@ -3,6 +3,7 @@
 use std::collections::{HashMap, HashSet};
 
 use super::roles::Role;
+use super::single::hash_file;
 use super::upload::Upload;
 use crate::manifest::Segment;
 use crate::scan::Source;
@@ -10,7 +11,11 @@ use crate::{ChunkId, Error, Options, Result, Scan, SnapshotIndex};
 
 /// Sets the content of the files that have not changed since they were indexed, or since the scan
 /// was last hashed or saved. Clears that of all other files.
-pub(super) fn find_unchanged(scan: &mut Scan, index: Option<&SnapshotIndex>) {
+pub(super) fn find_unchanged(
+    scan: &mut Scan,
+    index: Option<&SnapshotIndex>,
+    options: &Options,
+) -> Result<()> {
     for entry in scan.entries.iter_mut().filter(|entry| entry.is_file()) {
         let earlier = entry.content.take().filter(|known| known.seen == entry.state);
         if matches!(entry.source, Source::Stored) {
@@ -21,7 +26,18 @@ pub(super) fn find_unchanged(scan: &mut Scan, index: Option<&SnapshotIndex>) {
                 .cloned()
                 .or(earlier);
         }
+        if matches!(&entry.source, Source::Directory(directory) if directory.hides_changes)
+            && let Some(known) = entry.hash()
+        {
+            options.check()?;
+            let found =
+                entry.open().and_then(|file| hash_file(entry.name(), &file, entry.state.size));
+            if found.ok() != Some(known) {
+                entry.content = None;
+            }
+        }
     }
+    Ok(())
 }
 
 /// The parts of a chunk of several small files that are still needed.

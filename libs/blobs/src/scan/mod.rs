@@ -116,6 +116,8 @@ pub(crate) struct SourceDirectory {
     /// The open root of the tree, and its path for messages.
     root: Arc<(OwnedFd, PathBuf)>,
     path: PathBuf,
+    /// See [`sys::hides_changes`].
+    pub hides_changes: bool,
 }
 
 impl SourceDirectory {

@@ -62,6 +62,7 @@ struct Queue<State> {
 
 struct Walk<'a, S: Selector> {
     root: Arc<(OwnedFd, PathBuf)>,
+    hides_changes: bool,
     selector: &'a S,
     limits: ScanLimits<'a>,
     memory: &'a MemoryBudget,
@@ -82,6 +83,7 @@ pub(super) fn walk<S: Selector>(
     let waiting = vec![Job { number: 0, path: PathBuf::new(), depth: 0, state }];
     let queue = Queue { waiting, running: 0, idle_threads: 0, listed: Vec::new(), error: None };
     let walk = Walk {
+        hides_changes: sys::hides_changes(&root.0),
         root,
         selector,
         limits,
@@ -201,7 +203,8 @@ impl<S: Selector> Walk<'_, S> {
     /// Lists a directory, and adds a job for each of its selected directories to `found`.
     fn list(&self, job: Job<S::State>, found: &mut Vec<Job<S::State>>) -> Result<Listed> {
         let Job { path, depth, mut state, .. } = job;
-        let source = Arc::new(SourceDirectory { root: Arc::clone(&self.root), path });
+        let (root, hides_changes) = (Arc::clone(&self.root), self.hides_changes);
+        let source = Arc::new(SourceDirectory { root, path, hides_changes });
         let failed = |action, error: Errno| Error::io(action, &source.path_of(b""))(error);
         self.check_cancelled()?;
         if depth >= self.limits.depth {

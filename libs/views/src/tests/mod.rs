@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use rustix::fs::{CWD, FileType, Mode, mknodat};
 use rustix::mount::{UnmountFlags, unmount};
-use tenon_blobs::{Description, MARKER, Options};
+use tenon_blobs::{Description, MARKER, Options, Scan, ScanEntry, ScanLimits, SnapshotIndex};
 
 use crate::files::remove;
 use crate::{Access, Error, Request, Source};
@@ -65,6 +65,28 @@ fn a_file_with_a_name_outside_of_the_view_is_not_used_again() {
     world.assert_equals_source("v");
     assert_eq!(fs::read(world.path("outside")).unwrap(), b"old");
     assert_eq!(world.tree_count(), 1);
+}
+
+#[test]
+fn no_index_hides_a_change_in_memory() {
+    let world = World::in_directory(Path::new("/dev/shm"), false);
+    world.write("file", "old");
+    world.provide_snapshot("v");
+    fs::write(world.path("v/file"), "new").unwrap();
+    // A write through a memory map leaves such an index, with the current state and the old content.
+    let selector = |entry: &ScanEntry| entry.is_file();
+    let top = fs::File::open(&world.source).unwrap();
+    let mut scan = Scan::of(top, &world.source, &selector, (), ScanLimits::default()).unwrap();
+    let mut index = SnapshotIndex::default();
+    tenon_blobs::hash_files(&mut scan, &mut SnapshotIndex::default(), &Options::default()).unwrap();
+    let (name, found) = (Path::new("file"), world.path("v/file").metadata().unwrap());
+    index.insert_copy(name, (&found).into(), scan.get(name).unwrap());
+    let saved =
+        tenon_blobs::save(&world.path("v"), &world.store, Some(&index), &Options::default());
+    assert_eq!(saved.unwrap().read_bytes, 3);
+    world.pool.adopt("family", &world.path("v"), &index).unwrap();
+    world.provide_snapshot("v");
+    world.assert_equals_source("v");
 }
 
 #[test]

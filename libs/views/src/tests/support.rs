@@ -25,7 +25,11 @@ pub struct World {
 
 impl World {
     pub fn new(allows_overlay: bool) -> World {
-        let temporary = tempfile::Builder::new().prefix("a,b:c").tempdir().unwrap();
+        World::in_directory(&std::env::temp_dir(), allows_overlay)
+    }
+
+    pub fn in_directory(parent: &Path, allows_overlay: bool) -> World {
+        let temporary = tempfile::Builder::new().prefix("a,b:c").tempdir_in(parent).unwrap();
         let home = temporary.path().canonicalize().unwrap();
         let (pool, source) = (Pool::new(home.join("pool")), home.join("source"));
         fs::create_dir(&source).unwrap();
