@@ -321,6 +321,10 @@ impl Containers for HostContainers<'_> {
         self.backend.can_limit_hosts()
     }
 
+    fn has_own_network(&self) -> bool {
+        self.sandbox.get().is_some_and(Sandbox::has_own_network)
+    }
+
     async fn task_networks(&self) -> Vec<AddressRange> {
         let runtime = self.backend.runtime.as_ref();
         runtime.and_then(Runtime::task_addresses).into_iter().collect()
@@ -468,7 +472,7 @@ impl Containers for HostContainers<'_> {
             launcher_id: launcher_id.unwrap_or_default(),
             request: &self.launch_plan.orders[index],
             has_image: self.launch_plan.images.is_some(),
-            has_own_network: self.sandbox.get().is_some_and(Sandbox::has_own_network),
+            has_own_network: self.has_own_network(),
         };
         Box::pin(async move { Box::new(reach) as Box<dyn SidecarAccess> })
     }

@@ -100,6 +100,10 @@ pub trait Containers: Send + Sync {
     fn can_limit_hosts(&self) -> bool {
         false
     }
+    /// Returns false if the running containers use the network of the machine without asking for it.
+    fn has_own_network(&self) -> bool {
+        true
+    }
     /// Returns the networks in which this machine can reach the containers of tasks.
     fn task_networks(&self) -> impl Future<Output = Vec<AddressRange>> + Send {
         ready(Vec::new())

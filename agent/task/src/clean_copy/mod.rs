@@ -37,7 +37,7 @@ use access::CopyAccess;
 use original::{CopyRequest, Original};
 
 /// The name of the subdirectory of an attempt that contains its copies.
-const COPIES_DIR: &str = "copies";
+pub(crate) const COPIES_DIR: &str = "copies";
 /// The files for a remote Docker daemon pass through memory, each in one message.
 const REMOTE_LIMITS: CopyLimits =
     CopyLimits { entries: 200_000, total_bytes: 1 << 30, file_bytes: 63 << 20 };

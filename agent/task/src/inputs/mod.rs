@@ -73,7 +73,7 @@ use crate::running_attempt::Attempt;
 use crate::transfers::{Patience, Purpose};
 
 /// The name of the subdirectory of an attempt that contains its views.
-const INPUTS_DIR: &str = "inputs";
+pub(crate) const INPUTS_DIR: &str = "inputs";
 /// The name of the entry in [`INPUTS_DIR`] that exists if a user has opened a shell in the views.
 const SHELL_MARKER: &str = "shell";
 

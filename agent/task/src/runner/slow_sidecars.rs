@@ -3,13 +3,17 @@
 //! The agent first waits briefly, so that the log has the last lines of most sidecars. The others
 //! keep their grace period, but nothing more is reported about them.
 
+use std::path::Path;
 use std::time::Duration;
 
 use tenon_entrypoint::frame::Ended;
 
 use super::Containers;
 use super::event_loop::{ContainerLoop, ContainerState};
+use crate::cache_mounts::CACHES_DIR;
+use crate::clean_copy::COPIES_DIR;
 use crate::clock::now_ms;
+use crate::inputs::INPUTS_DIR;
 use crate::pod::{Bind, ContainerPlan, PodDir, PodPlan};
 use crate::record;
 
@@ -24,14 +28,21 @@ fn is_independent(sidecar: &ContainerPlan, plan: &PodPlan, dir: &PodDir) -> bool
             .any(|it| it.source.starts_with(&bind.source) || bind.source.starts_with(&it.source))
     };
     let is_harmless = |bind: &Bind| {
-        let is_own = bind.source.starts_with(dir.root()) || bind.source.starts_with(dir.private());
+        let is_own =
+            is_temporary(&bind.source, dir.root()) || bind.source.starts_with(dir.private());
         bind.read_only
             && (bind.target.starts_with("/tekton/") || bind.source.starts_with(dir.private()))
             || is_own && !is_of_step(bind)
     };
     let records_hosts = plan.limited_network.as_ref().is_some_and(|it| it.limits.is_recording);
-    // The ports of the machine must be free for the next task.
-    !records_hosts && !plan.host_network && sidecar.binds.iter().all(is_harmless)
+    !records_hosts && sidecar.binds.iter().all(is_harmless)
+}
+
+/// Returns whether a path is in the directory of an attempt, and no later task gets its files.
+fn is_temporary(path: &Path, attempt_dir: &Path) -> bool {
+    let is_kept =
+        |path: &Path| [CACHES_DIR, COPIES_DIR, INPUTS_DIR].iter().any(|it| path.starts_with(it));
+    path.strip_prefix(attempt_dir).is_ok_and(|path| !is_kept(path))
 }
 
 impl<C: Containers> ContainerLoop<'_, C> {
@@ -44,7 +55,10 @@ impl<C: Containers> ContainerLoop<'_, C> {
                     && is_independent(sidecar.plan, plan, &self.attempt.dir)
         };
         let options = self.attempt.options;
-        self.attempt.sink.can_end_early()
+        // The ports of the machine must be free for the next task.
+        let has_own_ports = !plan.host_network && self.backend.has_own_network();
+        has_own_ports
+            && self.attempt.sink.can_end_early()
             && !(self.stopping || self.killing || options.keep || options.on_failure.is_some())
             && steps.iter().all(|step| step.exit.is_some())
             && sidecars.iter().all(can_be_left)
@@ -61,5 +75,21 @@ impl<C: Containers> ContainerLoop<'_, C> {
             }
         }
         self.has_left_sidecars = true;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn views_and_caches_are_not_temporary() {
+        let check = |path: &str| is_temporary(Path::new(path), Path::new("/pods/a"));
+        assert!(check("/pods/a/volumes/inputs"));
+        for path in
+            ["/pods/a/inputs/view-0/files", "/pods/a/copies/0", "/pods/a/caches/0", "/runs/a"]
+        {
+            assert!(!check(path), "{path}");
+        }
     }
 }
