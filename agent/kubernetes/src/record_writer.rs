@@ -10,7 +10,7 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
-use std::os::unix::fs::{FileExt as _, MetadataExt as _};
+use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
@@ -162,13 +162,10 @@ impl RecordWriter {
 
     /// Returns whether the output that is not reported yet takes too much of the disk.
     pub fn is_full(&self) -> io::Result<bool> {
-        let taken = self.record.metadata()?.blocks() * 512;
-        if taken < MIN_SIZE_LIMIT {
-            return Ok(false);
-        }
         let disk = rustix::fs::fstatvfs(&self.record)?;
         let free = disk.f_bavail.saturating_mul(disk.f_frsize);
-        Ok(disk.f_blocks > 0 && taken > free / FREE_SPACE_DIVISOR)
+        let limit = MIN_SIZE_LIMIT.max(free / FREE_SPACE_DIVISOR);
+        Ok(disk.f_blocks > 0 && tenon_confined::has_data_of_size(&self.record, limit))
     }
 
     /// Waits until the record file is no longer full. Like an entrypoint, it touches the file

@@ -6,6 +6,7 @@
 
 #![forbid(unsafe_code)]
 
+mod holes;
 mod resolve;
 mod selection;
 #[cfg(test)]
@@ -23,6 +24,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{AtFlags, Mode, OFlags};
 use rustix::io::Errno;
 
+pub use holes::has_data_of_size;
 use resolve::Missing;
 pub use selection::{SelectedContent, SelectedEntry, SelectedFile, Selection, SelectionReader};
 pub use tree::MAX_MEASURED_LEVELS;

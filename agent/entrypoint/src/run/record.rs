@@ -9,7 +9,6 @@
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Duration;
 
@@ -112,9 +111,8 @@ impl Record {
         if let Some(max_size) = self.max_size
             && self.written_since_check >= SIZE_CHECK_INTERVAL
         {
-            let taken = self.file.metadata().map_or(0, |found| found.blocks() * 512);
             let share = sys::free_space(&self.file).unwrap_or(u64::MAX) / FREE_SPACE_DIVISOR;
-            if taken >= share.clamp(MIN_SIZE_LIMIT, max_size) {
+            if tenon_confined::has_data_of_size(&self.file, share.clamp(MIN_SIZE_LIMIT, max_size)) {
                 return false;
             }
             self.written_since_check = 0;
