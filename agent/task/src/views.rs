@@ -122,12 +122,14 @@ pub fn pool(data_dir: &Path) -> Pool {
     Pool::new(data_dir.join(POOL_DIR))
 }
 
-/// Returns the family of the trees that an attempt may reuse. Namespaces share no trees, and neither do
-/// forks and other origins. `kind` separates trees with unrelated files, such as those of two local
-/// directories.
+/// Returns the family of the trees that an attempt may reuse. Namespaces and origins share no trees,
+/// because a step can change a file without a trace through a memory map, or keep it open. `kind`
+/// separates trees with unrelated files, such as those of two local directories.
 pub fn family(task: &TaskInvocation, pod: &Pod, kind: &str) -> String {
     let repository = pod.labels.get(REPOSITORY_LABEL);
-    serde_json::json!([pod.namespace, task.git_mirror_scope, repository, kind]).to_string()
+    // Older coordinators only tell forks from other runs.
+    let scopes = [&task.tree_scope, &task.git_mirror_scope];
+    serde_json::json!([pod.namespace, scopes, repository, kind]).to_string()
 }
 
 /// Returns the index from the last save or restore of a claim's directory, or `None` for any other
@@ -224,12 +226,12 @@ mod tests {
     }
 
     #[test]
-    fn namespaces_and_forks_have_their_own_families() {
+    fn namespaces_and_origins_have_their_own_families() {
         let of = |namespace: &str, scope: &str| {
-            let task = TaskInvocation { git_mirror_scope: scope.to_owned(), ..Default::default() };
+            let task = TaskInvocation { tree_scope: scope.to_owned(), ..Default::default() };
             family(&task, &Pod { namespace: namespace.to_owned(), ..Pod::default() }, "kind")
         };
-        assert_eq!(of("a", "own"), of("a", "own"));
-        assert!(of("a", "own") != of("b", "own") && of("a", "own") != of("a", "forks"));
+        assert_eq!(of("a", "main"), of("a", "main"));
+        assert!(of("a", "main") != of("b", "main") && of("a", "main") != of("a", "topic"));
     }
 }

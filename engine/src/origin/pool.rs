@@ -30,6 +30,12 @@ impl VerifiedOrigin {
 }
 
 impl Engine {
+    /// Returns a text that is equal for the runs that may reuse each other's directories on an agent.
+    pub fn tree_scope(&self, run: RunId) -> String {
+        let origin = self.runs.get(&run).and_then(|run| run.materials.origin.as_deref());
+        origin.and_then(VerifiedOrigin::tree_scope).unwrap_or_default()
+    }
+
     /// Returns the pool of a run, or `None` if the engine does not have this run.
     pub fn pool_of(&self, run: RunId) -> Option<RunPool> {
         let (namespace, _) = self.name_of(run)?;

@@ -95,6 +95,15 @@ impl VerifiedOrigin {
         Some(self.scope_in_repository(&source))
     }
 
+    /// Identifies the runs that reuse each other's directories on an agent. The pull requests from a
+    /// repository's own branches share them, because their authors can push to each other's branches.
+    pub(crate) fn tree_scope(&self) -> Option<String> {
+        if self.pull_request.is_some() && !self.from_fork && !self.has_listener() {
+            return Some(self.scope_in_repository("pull requests"));
+        }
+        self.cache_scope()
+    }
+
     /// Returns the part of the task cache that belongs to the main branch of this run's repository.
     pub(crate) fn main_cache_scope(&self) -> Option<String> {
         self.has_repository().then(|| self.scope_in_repository("main branch"))
@@ -137,6 +146,17 @@ mod tests {
         assert_eq!(select(|origin| origin.cache_scope() == main.cache_scope()), ["main"]);
         let writers = select(|origin| origin.claim_access(true) == ClaimAccess::Shared);
         assert_eq!(writers, ["main", "branch"]);
+    }
+
+    #[test]
+    fn only_the_own_pull_requests_of_a_repository_share_their_trees() {
+        for (name, origin) in origins() {
+            assert_eq!(select(|other| other.tree_scope() == origin.tree_scope()), [name]);
+            let next = origin.pull_request.map(|number| number + 10);
+            let is_shared = VerifiedOrigin { pull_request: next, ..origin.clone() }.tree_scope()
+                == origin.tree_scope();
+            assert_eq!(is_shared, name != "fork", "{name}");
+        }
     }
 
     #[test]

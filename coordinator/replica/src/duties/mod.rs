@@ -502,6 +502,7 @@ impl LeaderDuties {
             late_secrets: Vec::new(),
             host_limits_json: wire::host_limits_to_wire(&host_limits),
             git_mirror_scope: git_mirror_scope.to_owned(),
+            tree_scope: engine.tree_scope(attempt.run),
             inputs: engine.inputs_request(attempt).map(wire::inputs_request_to_wire),
             remembering: engine
                 .cached_images(attempt)
