@@ -25,6 +25,8 @@ const JOB_BYTES: u64 = 4 << 20;
 const JOB_SEGMENTS: usize = 256;
 /// Maximum number of segments per file that a restore records in its index.
 const MAX_INDEXED_SEGMENTS: usize = 1 << 20;
+/// The endings of the usual names for the files of SQLite, LMDB and similar databases.
+const DATABASE_ENDINGS: [&[u8]; 4] = [b".db", b".mdb", b".sqlite", b".sqlite3"];
 
 /// Returns the maximum number of files in one job. A worker thread keeps all files of its job open,
 /// and all workers together use at most a quarter of the process's file descriptors.
@@ -55,13 +57,15 @@ pub(super) struct EntryWriter<'a> {
 }
 
 /// The numbers of entries that a restore has processed.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 pub(super) struct Counts {
     pub files: u64,
     pub directories: u64,
     pub skipped: u64,
     /// An upper bound for the length of the paths, in bytes.
     pub longest_path: usize,
+    /// Whether a file has one of the [`DATABASE_ENDINGS`].
+    pub has_database: bool,
 }
 
 struct OpenDirectory<'a> {
@@ -109,7 +113,7 @@ impl<'a> EntryWriter<'a> {
             linked: Vec::new(),
             kept_inodes: HashSet::new(),
             memory,
-            counts: Counts { files: 0, directories: 1, skipped: 0, longest_path: 0 },
+            counts: Counts { directories: 1, ..Counts::default() },
         })
     }
 
@@ -250,6 +254,7 @@ impl<'a> EntryWriter<'a> {
     ) -> Result<Arc<RestoredFile<'a>>> {
         let (directory, present) = self.advance(&name)?;
         self.counts.files += 1;
+        self.counts.has_database |= DATABASE_ENDINGS.iter().any(|ending| name.ends_with(ending));
         let path = crate::save::join_path(&directory.path, &name);
         let may_stay = present.as_ref().is_some_and(|stat| self.may_stay(stat, linked));
         if present.is_some() && !may_stay {

@@ -223,7 +223,10 @@ fn overlays_have_the_requested_owner_and_only_suitable_files() {
     mknodat(CWD, world.source.join("whiteout"), FileType::CharacterDevice, Mode::RUSR, 0).unwrap();
     assert!(!world.provide_snapshot("w").is_overlay());
     world.assert_equals_source("w");
+    fs::rename(world.source.join("file"), world.source.join("test.sqlite")).unwrap();
     remove(&world.source.join("whiteout")).unwrap();
+    assert!(!world.provide_snapshot("w").is_overlay());
+    remove(&world.source.join("test.sqlite")).unwrap();
     for (length, is_overlay) in [(253, true), (254, false)] {
         let path = format!("d/{}", "x".repeat(length));
         world.write(&path, "text");

@@ -60,7 +60,8 @@ pub struct UpdatedTree {
     /// The selected files that were changed or removed before their copy was complete.
     pub changed_originals: Vec<PathBuf>,
     /// Whether an overlay would falsify the tree. It takes some entries for instructions, such as
-    /// whiteouts, fills holes when it copies a file, and limits the length of renamed paths.
+    /// whiteouts, fills holes when it copies a file, and limits the length of renamed paths. A
+    /// reader that has mapped a database into its memory would not see later writes.
     pub forbids_overlay: bool,
 }
 
@@ -131,6 +132,7 @@ pub fn update(
         entries: counts.files + counts.directories,
         changed_originals,
         forbids_overlay: has_overlay_marks
+            || counts.has_database
             || counts.longest_path > MAX_OVERLAY_PATH
             || shared.has_sparse_files.load(Ordering::Relaxed),
     })
