@@ -21,6 +21,8 @@ const WORK_DIR: &str = "work";
 const OPTIONS: &str = "redirect_dir=on,index=on,metacopy=on,volatile";
 /// With more changes, a search through the whole view is not much slower.
 const MAX_CHANGES: WalkLimits = WalkLimits { depth: 128, entries: 200_000 };
+/// The maximum total length of their paths, in bytes.
+const MAX_PATH_BYTES: usize = 32 << 20;
 
 /// The entries of an overlay that may differ from those of its tree.
 #[derive(Debug, Default)]
@@ -44,8 +46,12 @@ impl TouchedPaths {
         if fs::read_dir(dir.join(WORK_DIR).join("index"))?.next().is_some() {
             return Err(ErrorKind::Unsupported.into());
         }
-        let mut touched = TouchedPaths::default();
+        let (mut touched, mut path_bytes) = (TouchedPaths::default(), 0);
         let mut visit = |entry: &WalkEntry<'_>| -> io::Result<Visit> {
+            path_bytes += entry.path.as_os_str().len();
+            if path_bytes > MAX_PATH_BYTES {
+                return Err(ErrorKind::QuotaExceeded.into());
+            }
             let has_attribute = |name: &str| {
                 let path = descriptor_path(entry.parent).join(entry.name);
                 lgetxattr(path, name, &mut [0_u8; 1][..]) != Err(Errno::NODATA)
@@ -110,4 +116,23 @@ pub(crate) fn probe(id: Id, dir: &Path) -> io::Result<()> {
         return Err(io::Error::other("the overlay separates hard links"));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn changes_with_very_long_paths_are_not_listed() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::create_dir_all(dir.path().join(WORK_DIR).join("index")).unwrap();
+        let deep = dir.path().join(UPPER_DIR).join(format!("{}/", "x".repeat(250)).repeat(15));
+        fs::create_dir_all(&deep).unwrap();
+        fs::write(deep.join("file"), "").unwrap();
+        assert!(TouchedPaths::read(dir.path()).is_ok());
+        for number in 0..MAX_PATH_BYTES / (15 * 250) {
+            fs::hard_link(deep.join("file"), deep.join(number.to_string())).unwrap();
+        }
+        assert!(TouchedPaths::read(dir.path()).is_err());
+    }
 }

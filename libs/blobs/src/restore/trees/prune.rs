@@ -1,7 +1,9 @@
 //! Removes everything from a tree that somebody may have created or changed.
 
 use std::collections::HashMap;
+use std::ffi::OsStr;
 use std::os::fd::OwnedFd;
+use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
 use rustix::fs::{self, AtFlags, FileType, Mode, Stat};
@@ -83,6 +85,8 @@ impl Pruner<'_> {
         let mut has_entries = false;
         for name in self.memory.list(dir, |error| self.failed("list", dir_path, error))? {
             let path = join_path(dir_path, &name);
+            // The paths of hard links stay in memory.
+            self.memory.charge_path(Path::new(OsStr::from_bytes(&path)))?;
             let stat = sys::stat(dir, &name).map_err(|error| self.failed("find", &path, error))?;
             let stays = if is(&stat, FileType::Directory) {
                 depth < MAX_KEPT_DEPTH && self.prune_directory(dir, &name, &path, depth + 1)?
