@@ -81,7 +81,7 @@ pub use scan::{
 };
 pub use store::{ChunkStore, SharedChunk, SharedFile};
 
-pub use sys::shared_bytes;
+pub use sys::{hides_changes, shared_bytes};
 
 /// The result type of this crate.
 pub type Result<T> = std::result::Result<T, Error>;

@@ -10,7 +10,7 @@ use std::path::{Component, Path, PathBuf};
 
 use rustix::fs::{self, AtFlags, Gid, Mode, OFlags, Timespec, Timestamps, Uid};
 use rustix::io::Errno;
-use tenon_blobs::{FileState, SnapshotIndex, hash_file};
+use tenon_blobs::{FileState, SnapshotIndex, hash_file, hides_changes};
 use tenon_confined::{ConfinedDir, descriptor_path};
 use tenon_entrypoint::lent::GROUP;
 
@@ -102,6 +102,7 @@ impl Node {
             let read =
                 || hash_file(path.file_name().unwrap_or_default(), &self.read()?, state.size);
             let known = index.hash(path, &FileState::from(&self.metadata));
+            let known = known.filter(|_| !hides_changes(&self.handle));
             state.content = match known.map_or_else(read, Ok) {
                 Err(error) if error.kind() == ErrorKind::PermissionDenied => Vec::new(),
                 hash => hash?.0.to_vec(),

@@ -12,7 +12,7 @@ use std::sync::{Mutex, PoisonError};
 use rustix::fs::{AtFlags, StatxFlags, readlink, statx};
 use tenon_blobs::{
     Choice, ChunkId, OpenDirectory, Scan, ScanEntry, Selector, SnapshotIndex, compare_paths,
-    hash_file,
+    hash_file, hides_changes,
 };
 use tenon_confined::{
     ConfinedDir, SelectedContent, SelectedEntry, SelectedFile, Selection, descriptor_path,
@@ -150,7 +150,9 @@ impl View {
             provided.ok_or_else(|| io::Error::other("its view of the inputs is lost"))?;
         let identities = Identities { is_overlay: provided.is_overlay(), found: Mutex::default() };
         let begun = file_clock();
-        let scan = scan_directory(&Tree::open(&self.files())?.root, &identities, cancel)?;
+        let root = Tree::open(&self.files())?.root;
+        let scan = scan_directory(&root, &identities, cancel)?;
+        let trusts_times = !hides_changes(&root);
         refuse_unreadable(&scan)?;
         VIEW_LIMITS.check_scan(&scan)?;
         let identities = identities.found.into_inner().unwrap_or_else(PoisonError::into_inner);
@@ -160,8 +162,8 @@ impl View {
             if entry.is_directory() {
                 entry.identity = identities.get(&found.path).copied().unwrap_or(0);
             } else if entry.is_file() {
-                let known = workspace.find(&found.path).filter(|known| is_same(known, &entry));
-                let Some(known) = known else {
+                let known = workspace.find(&found.path).filter(|_| trusts_times);
+                let Some(known) = known.filter(|known| is_same(known, &entry)) else {
                     unknown.push(found.clone());
                     continue;
                 };

@@ -91,6 +91,20 @@ fn a_hit_indexes_the_files_that_it_writes_and_the_next_one_has_nothing_to_do() {
 }
 
 #[test]
+fn a_view_in_memory_is_compared_by_its_content() {
+    let project = Project::inside(tempfile::tempdir_in("/dev/shm").unwrap(), "a");
+    write(&project.real().join("a"), "text");
+    let (mut files, effects) = project.run_steps(|_| {});
+    assert_eq!(effects.workspaces[0].changes, []);
+    // After a write through a memory map, the file has its listed state, but another hash.
+    let listed = &mut files.lookup.state.workspaces[0].inputs[0];
+    (listed.content, listed.is_settled) = (vec![0; 32], true);
+    let (workspace, cancel) = (&files.lookup.state.workspaces[0], &files.lookup.cancel);
+    let (changes, _) = files.view(0).changes(&files.pool(), workspace, cancel).unwrap();
+    assert_eq!(changes.len(), 1);
+}
+
+#[test]
 fn an_edit_that_keeps_the_size_and_time_is_noticed_at_once() {
     let project = Project::new("a", &["a"]);
     let edit = |path: &Path, content: String| {
