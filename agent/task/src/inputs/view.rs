@@ -3,6 +3,7 @@
 
 use std::collections::{HashMap, HashSet};
 use std::ffi::OsString;
+use std::fmt;
 use std::io::{self, ErrorKind};
 use std::os::unix::ffi::OsStringExt as _;
 use std::os::unix::fs::MetadataExt as _;
@@ -25,8 +26,7 @@ use super::contents::Contents;
 use super::listing::{Change, Entry, Kind, compare, to_nanoseconds};
 use super::node::{Sharing, Tree, at};
 use super::scan::{
-    VIEW_LIMITS, describe, file_clock, hash_scan, refuse_unreadable, scan_directory, to_io_error,
-    with_options,
+    VIEW_LIMITS, describe, file_clock, hash_scan, refuse_unreadable, scan_directory, with_options,
 };
 use super::workspace::{Workspace, as_path};
 use crate::directories::{make_dir, user};
@@ -39,6 +39,18 @@ const NOTE_FILE: &str = "note";
 const LENT_FILE: &str = "lent";
 /// The name of the file that exists once these steps have got their permissions.
 const OPEN_FILE: &str = "open";
+
+/// The reason why the pool has no view, for example because an earlier release has created it.
+#[derive(Debug)]
+pub struct LostView(String);
+
+impl fmt::Display for LostView {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "its view of the inputs is lost: {}", self.0)
+    }
+}
+
+impl std::error::Error for LostView {}
 
 /// The location of a view in the directory of an attempt.
 #[derive(Clone)]
@@ -145,9 +157,9 @@ impl View {
         cancel: &CancellationToken,
     ) -> io::Result<(Vec<Entry>, Scan)> {
         // A view that the pool has lost looks as if the steps had removed everything.
-        let provided = pool.open(&self.files()).map_err(to_io_error)?;
-        let provided =
-            provided.ok_or_else(|| io::Error::other("its view of the inputs is lost"))?;
+        let lost = |why: String| io::Error::other(LostView(why));
+        let provided = pool.open(&self.files()).map_err(|error| lost(error.to_string()))?;
+        let provided = provided.ok_or_else(|| lost("the agent no longer knows it".to_owned()))?;
         let identities = Identities { is_overlay: provided.is_overlay(), found: Mutex::default() };
         let begun = file_clock();
         let root = Tree::open(&self.files())?.root;

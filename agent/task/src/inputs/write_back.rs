@@ -12,6 +12,7 @@ use super::files::InputFiles;
 use super::messages::sanitize;
 use super::node::Sharing;
 use super::result::{Changes, Effects};
+use super::view::LostView;
 use super::{Worker, apply, workspace};
 use crate::containers::Containers;
 use crate::directories::{make_dir, user};
@@ -147,6 +148,9 @@ pub(super) fn not_applied(plan: &PodPlan, error: &io::Error) -> Failure {
     match error.kind() {
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded => {
             Failure::Infra { reason: crate::codes::INFRA_DISK_FULL, message }
+        }
+        _ if error.get_ref().is_some_and(|inner| inner.is::<LostView>()) => {
+            Failure::Infra { reason: crate::codes::INFRA_AGENT_FILES, message }
         }
         _ if error.get_ref().is_some_and(|inner| inner.is::<Conflict>()) => {
             Failure::Refused { reason: WORKSPACE_CONFLICT.to_owned(), message }

@@ -8,8 +8,11 @@ use tenon_blobs::{FileState, LocalStore, Options, Scan, hash_file};
 
 use super::{Project, append, dump, rebuild, write};
 use crate::directories::remove_tree;
+use crate::failure::Failure;
 use crate::inputs::lookup::Fit;
 use crate::inputs::source::Source;
+use crate::inputs::write_back::not_applied;
+use crate::pod::PodPlan;
 
 fn inode(path: &Path) -> u64 {
     fs::metadata(path).unwrap().ino()
@@ -151,11 +154,13 @@ fn hard_links_stay_in_the_view_in_the_workspace_and_in_a_result() {
 }
 
 #[test]
-fn a_lost_view_does_not_remove_the_inputs() {
+fn a_lost_view_interrupts_the_task_instead_of_removing_the_inputs() {
     let project = Project::new("src", &["src/a"]);
     let (files, _) = project.run_steps(|_| {});
     let (view, pool) = (files.view(0), files.pool());
     pool.release(&view.files()).unwrap();
     fs::create_dir(view.files()).unwrap();
-    assert!(view.changes(&pool, &files.lookup.state.workspaces[0], &files.lookup.cancel).is_err());
+    let changes = view.changes(&pool, &files.lookup.state.workspaces[0], &files.lookup.cancel);
+    let Err(error) = changes else { panic!("the view is lost") };
+    assert!(matches!(not_applied(&PodPlan::default(), &error), Failure::Infra { .. }));
 }
