@@ -43,11 +43,6 @@ impl ChunkId {
         ChunkId(*blake3::hash(content).as_bytes())
     }
 
-    /// Returns the hash of all bytes of a stream, which can be longer than a chunk.
-    pub fn of_stream(stream: impl std::io::Read) -> std::io::Result<ChunkId> {
-        Ok(ChunkId(*blake3::Hasher::new().update_reader(stream)?.finalize().as_bytes()))
-    }
-
     /// Creates an ID from its bytes. Returns `None` if there are not exactly 32 bytes.
     pub fn from_bytes(bytes: &[u8]) -> Option<ChunkId> {
         bytes.try_into().ok().map(ChunkId)

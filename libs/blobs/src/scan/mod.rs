@@ -238,19 +238,6 @@ impl Scan {
         scan
     }
 
-    /// Adds the entries of another scan below the path `at`. Call [`Scan::sort`] afterwards.
-    pub fn graft(&mut self, at: &Path, other: Scan) {
-        let moved = |path: PathBuf| match path.as_os_str().is_empty() {
-            true => at.to_owned(),
-            false => at.join(path),
-        };
-        let entries = other.entries.into_iter();
-        self.entries.extend(entries.map(|entry| ScanEntry { path: moved(entry.path), ..entry }));
-        self.left_out.extend(other.left_out.into_iter().map(moved));
-        self.unreadable.extend(other.unreadable.into_iter().map(moved));
-        self.changed += other.changed;
-    }
-
     /// Restores the order after entries were added. Of entries with the same path, the last one stays.
     pub fn sort(&mut self) {
         self.entries.sort_by(|one, other| compare_paths(&one.path, &other.path));
