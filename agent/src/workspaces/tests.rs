@@ -94,6 +94,37 @@ impl tenon_blobs::ChunkStore for EmptyChunkStore {
     }
 }
 
+#[test]
+fn a_file_that_was_read_beside_a_writer_is_read_again() {
+    let root = TempDir::new().unwrap();
+    let dir = directory(&root);
+    let save = || {
+        let options = &tenon_blobs::Options::default();
+        let mut scan = tenon_blobs::Scan::with_options(&dir, options).unwrap();
+        scan.settle();
+        let mut index = tenon_blobs::SnapshotIndex::default();
+        tenon_blobs::hash_files(&mut scan, &mut index, options).unwrap();
+        index.store(&marker::index(&dir)).unwrap();
+    };
+    let is_certain = |name: &str| {
+        let state = (&dir.join(name).metadata().unwrap()).into();
+        writers::load_certain_index(&dir).unwrap().hash(Path::new(name), &state).is_some()
+    };
+    let attempt = AttemptId { task_run: "a".to_owned(), ..AttemptId::default() };
+    let notes = Notes::new(root.path());
+    notes.begin(&attempt, &[]).unwrap();
+    Marker::remove(&dir).unwrap();
+    save();
+    writers::begin(&dir, &attempt, &notes).unwrap();
+    fs::write(dir.join("mapped"), "new").unwrap();
+    save();
+    writers::confirm_index(&dir);
+    assert!(is_certain("file") && !is_certain("mapped"));
+    writers::finish(&dir, &attempt).unwrap();
+    writers::confirm_index(&dir);
+    assert!(is_certain("mapped"));
+}
+
 #[tokio::test]
 async fn outdated_claim_is_replaced_by_an_empty_directory() {
     let root = TempDir::new().unwrap();

@@ -21,7 +21,7 @@ use tenon_views::{Access, Pool, Request, Source, View};
 use super::downloads::CachedSource;
 use super::owners::{MAX_PORTABLE_ID, Owners};
 use super::trees::Trees;
-use super::{ClaimError, ClaimStore, marker};
+use super::{ClaimError, ClaimStore, marker, writers};
 
 const OWNERS_NEEDED: &str = "some files are private to a user whose ID only exists on this agent";
 
@@ -44,7 +44,7 @@ impl Target {
     ) -> Result<u64, Error> {
         let (dir, file) = (&self.dir, marker::index(&self.dir));
         let Some(Trees { pool, family, allows_overlay }) = &self.trees else {
-            let index = SnapshotIndex::load(&file);
+            let index = writers::load_certain_index(dir);
             let restored = tenon_blobs::restore(id, dir, store, index.as_ref(), options)?;
             return restored.index.store(&file).map(|()| restored.bytes);
         };
@@ -140,10 +140,15 @@ impl ClaimStore {
         let meta_editor = private_attributes(needs_owners.clone());
         let saved = patience.retry(sink, move |options| {
             let options = &Options { meta_editor: meta_editor.clone(), ..options.clone() };
-            let file = marker::index(&from);
+            let (file, is_last) = (marker::index(&from), writers::have_finished(&from));
             let saved = match claim.kind() {
                 Kind::Home | Kind::RepairedHome => {
-                    let index = SnapshotIndex::load(&file).filter(|_| claim.kind() == Kind::Home);
+                    let index = if is_last {
+                        writers::load_certain_index(&from)
+                    } else {
+                        SnapshotIndex::load(&file)
+                    };
+                    let index = index.filter(|_| claim.kind() == Kind::Home);
                     let saved = tenon_blobs::save(&from, &*chunks, index.as_ref(), options)?;
                     check_complete(&saved.unreadable)?;
                     saved
@@ -160,6 +165,10 @@ impl ClaimStore {
             };
             // The index only speeds up the next save, and the task may have filled the disk.
             match saved.index.store(&file) {
+                Ok(()) if is_last => {
+                    writers::confirm_index(&from);
+                    Ok(saved)
+                }
                 Ok(()) | Err(Error::NoSpace { .. }) => Ok(saved),
                 Err(error) => Err(error),
             }

@@ -18,7 +18,6 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
-use tenon_blobs::SnapshotIndex;
 use tenon_proto::agent::v1::claim_use::{From, Kind};
 use tenon_proto::agent::v1::{ClaimUse, TaskInvocation};
 use tenon_task::backend::Backend;
@@ -30,7 +29,7 @@ use tenon_views::Pool;
 use tokio::task::spawn_blocking;
 
 use super::marker::{self, Marker};
-use super::{ClaimStore, ClaimsInUse, Workspaces};
+use super::{ClaimStore, ClaimsInUse, Workspaces, writers};
 use crate::directory_caches;
 
 /// The trees from which a directory can get its files.
@@ -175,7 +174,7 @@ impl ClaimStore {
         }
         let (Trees { pool, family, .. }, path) = (trees.clone(), dir.to_owned());
         let returned = spawn_blocking(move || {
-            let index = SnapshotIndex::load(&marker::index(&path));
+            let index = writers::load_certain_index(&path);
             let index = index.filter(|_| !Marker::is_of_earlier_boot(&path));
             Marker::discard(&path)?;
             let returned = match index {

@@ -4,6 +4,10 @@
 //! half-written files for those of the claim. The agent therefore discards such directories when its
 //! cluster is replaced. For `claims/NAME`, the directory `workspaces/NAME.writers` contains one empty
 //! file for each unfinished attempt.
+//!
+//! A writer can change a file through a memory map without changing its times, after the save of a
+//! parallel task has read it. `workspaces/NAME.certain` therefore keeps the index from before the first
+//! writer, until a save has read the newer files again after the last one.
 
 #![expect(clippy::disallowed_methods, reason = "no container mounts these files")]
 
@@ -11,15 +15,17 @@ use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
+use tenon_blobs::SnapshotIndex;
 use tenon_proto::agent::v1::AttemptId;
 use tenon_task::directories::{OWNER_FILE, entries, make_dir};
 use tenon_task::owner::{Owner, directories_of};
 use tenon_task::pod::{attempt_key, runs_dir};
 
-use super::marker::{Marker, beside, sync_parent};
+use super::marker::{self, Marker, beside, sync_parent};
 use super::notes::Notes;
 
 const SUFFIX: &str = "writers";
+const CERTAIN_SUFFIX: &str = "certain";
 
 fn file_of(dir: &Path, attempt: &AttemptId) -> PathBuf {
     beside(dir, SUFFIX).join(attempt_key(attempt))
@@ -35,6 +41,11 @@ pub(super) fn begin(dir: &Path, attempt: &AttemptId, notes: &Notes) -> io::Resul
     }
     File::create(&own)?;
     sync_parent(&own)?;
+    let certain = beside(dir, CERTAIN_SUFFIX);
+    // An index is only ever replaced, so the link keeps its present content.
+    if fs::hard_link(marker::index(dir), &certain).is_err() && !certain.exists() {
+        File::create(&certain)?;
+    }
     for writer in entries(&writers)? {
         if !notes.contains(&writer.file_name().to_string_lossy()) {
             remove(&writer.path())?;
@@ -48,8 +59,32 @@ pub(super) fn finish(dir: &Path, attempt: &AttemptId) -> io::Result<()> {
     remove(&file_of(dir, attempt))
 }
 
+/// Returns whether all attempts have finished their changes of the claim in `dir`.
+pub(super) fn have_finished(dir: &Path) -> bool {
+    entries(&beside(dir, SUFFIX)).is_ok_and(|writers| writers.is_empty())
+}
+
+/// Returns the index of a claim, without the files that were read while a writer was running.
+pub(super) fn load_certain_index(dir: &Path) -> Option<SnapshotIndex> {
+    let (mut index, certain) =
+        (SnapshotIndex::load(&marker::index(dir))?, beside(dir, CERTAIN_SUFFIX));
+    if certain.exists() {
+        index.keep_only_known_by(&SnapshotIndex::load(&certain).unwrap_or_default());
+    }
+    Some(index)
+}
+
+/// Records that the whole index of a claim is certain, unless a writer has started since it was made.
+pub(super) fn confirm_index(dir: &Path) {
+    if have_finished(dir) {
+        // If the file stays, some files are only read again.
+        let _ = fs::remove_file(beside(dir, CERTAIN_SUFFIX));
+    }
+}
+
 /// Forgets all writers of a directory whose files are replaced.
 pub(super) fn clear(dir: &Path) -> io::Result<()> {
+    let _ = fs::remove_file(beside(dir, CERTAIN_SUFFIX));
     entries(&beside(dir, SUFFIX))?.into_iter().try_for_each(|writer| remove(&writer.path()))
 }
 

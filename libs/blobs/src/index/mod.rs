@@ -240,6 +240,13 @@ impl SnapshotIndex {
         }
     }
 
+    /// Forgets the files that `other` does not know with the same state and hash.
+    pub fn keep_only_known_by(&mut self, other: &SnapshotIndex) {
+        self.retain(|path, known| {
+            other.current(path, &known.seen).is_some_and(|it| it.hash() == known.hash())
+        });
+    }
+
     /// Waits for at most a few milliseconds, until any further change of a file in the index gives
     /// it another state. Drops the files for which this would take longer.
     pub fn settle(&mut self) {
