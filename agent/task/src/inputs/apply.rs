@@ -24,6 +24,10 @@ use super::workspace::{Workspace, as_path};
 /// The start of the name under which a file is written before it replaces its predecessor.
 pub const TEMPORARY_PREFIX: &str = ".tenon-partial-";
 
+/// The mode of a new directory until it gets its attributes. The sticky bit has no effect in a private
+/// directory, so it shows a restarted agent that its predecessor was killed in between.
+pub(super) const UNFINISHED_MODE: u32 = 0o1700;
+
 /// The number of files for which another thread is worth its start.
 const FILES_PER_THREAD: usize = 200;
 const MAX_THREADS: usize = 8;
@@ -211,7 +215,8 @@ impl Applier<'_> {
         }
         if current.is_directory() && after.is_directory() {
             // A directory that the task could not see keeps its attributes, as with `mkdir -p`.
-            if before.is_some() && node.is_own() {
+            let is_unfinished = node.metadata.mode() & 0o1777 == UNFINISHED_MODE;
+            if (before.is_some() || is_unfinished) && node.is_own() {
                 self.progress.directories.insert(path.to_owned(), wanted);
             }
             return Ok(());
@@ -280,7 +285,7 @@ impl Applier<'_> {
     ) -> io::Result<()> {
         self.make_writable(parent, wanted.path())?;
         if wanted.is_directory() {
-            match mkdirat(parent, name, Mode::RWXU) {
+            match mkdirat(parent, name, Mode::from_raw_mode(UNFINISHED_MODE)) {
                 // Another task has created the directory in the meantime.
                 Err(Errno::EXIST) => return Ok(()),
                 created => created?,

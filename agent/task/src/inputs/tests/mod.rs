@@ -611,6 +611,21 @@ fn a_restarted_agent_applies_the_changes_again() {
 }
 
 #[test]
+fn a_restarted_agent_completes_a_directory_that_it_had_only_created() {
+    let project = Project::new("src", &["src/a"]);
+    let (mut files, effects) = project.run_steps(|view| {
+        write(&view.join("out/app"), "app");
+        set_mode(&view.join("out"), 0o755);
+    });
+    let out = project.real().join("out");
+    fs::create_dir(&out).unwrap();
+    set_mode(&out, super::apply::UNFINISHED_MODE);
+
+    files.apply_views(&effects).unwrap();
+    assert_eq!(fs::metadata(&out).unwrap().mode() & 0o7777, 0o755);
+}
+
+#[test]
 fn restored_files_are_newer_than_the_inputs_and_are_then_left_alone() {
     let project = Project::new("src", &["src/a"]);
     let result = project.run(|view| write(&view.join("out/app"), "app"));
