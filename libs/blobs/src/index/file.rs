@@ -96,7 +96,10 @@ impl SnapshotIndex {
             bytes.bytes(note);
         }
         bytes.number(self.files.len() as u64);
-        for (path, known) in self.files.iter() {
+        // Loaded entries then lie in memory in about the order in which a scan needs them.
+        let mut files = Vec::from_iter(self.files.iter());
+        files.sort_unstable_by_key(|(path, _)| *path);
+        for (path, known) in files {
             bytes.bytes(path);
             for (seconds, nanoseconds) in [known.seen.mtime, known.seen.ctime] {
                 bytes.number(seconds as u64);
