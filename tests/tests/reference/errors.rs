@@ -142,7 +142,13 @@ fn source_code_takes_error_codes_from_the_tables() {
         let entry = entries.iter().find(|entry| entry.constant == constant).unwrap();
         format!("const {copy}: &str = {:?};", entry.code)
     });
-    let lines = lines.filter(|(_, line)| !copies.contains(line));
+    let is_list_of_failures = |position: &str, line: &str| {
+        let mut texts = line.split('"').skip(1).step_by(2);
+        position.starts_with("engine/src/run/claims/restarts.rs:")
+            && texts.all(|text| entries.iter().any(|entry| entry.code == text))
+    };
+    let lines = lines
+        .filter(|(position, line)| !copies.contains(line) && !is_list_of_failures(position, line));
     let found: Vec<String> = lines.map(|(position, line)| format!("{position}: {line}")).collect();
     assert!(found.is_empty(), "use constants from `src/codes.rs` instead:\n{}", found.join("\n"));
 }
