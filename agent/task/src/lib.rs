@@ -59,8 +59,8 @@ mod task_files;
 pub mod test_reports;
 pub mod transfers;
 pub mod views;
-pub mod writing_attempts;
 pub mod write_access;
+pub mod writing_attempts;
 
 pub use backend_options::ConnectionCheck;
 pub use credentials::CredentialSources;

@@ -1,3 +1,5 @@
+//! Tests of the parallel walk.
+
 use std::fs;
 use std::os::unix::fs::symlink;
 

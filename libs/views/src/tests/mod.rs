@@ -1,3 +1,5 @@
+//! Tests of the pool and its views.
+
 mod random;
 mod support;
 

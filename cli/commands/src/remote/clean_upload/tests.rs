@@ -1,3 +1,5 @@
+//! Tests of uploads with real repositories.
+
 use std::fs;
 use std::process::Command;
 
