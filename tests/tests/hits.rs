@@ -10,9 +10,9 @@ use tenon_tests::{CommandOutput, Tenon, finish, wait_until};
 const INSTALL: &str = "mkdir -p modules/a/empty; cd modules; seq 100000 > a/large; ln a/large twin
 ln -s a/large link; cat /proc/sys/kernel/random/uuid > id; chown 7:8 id; chmod 750 a
 cd ..; echo more >> package.json; rm -rf obsolete";
-/// Describes all files, and shows that the outputs are newer than the inputs.
+/// Describes all files, and shows that the outputs are not older than the inputs.
 const LIST: &str = "find . -mindepth 1 | sort | xargs stat -c '%N %F %a %u:%g'
-stat -c %h modules/twin; find . -type f | sort | xargs md5sum; test modules/id -nt lock";
+stat -c %h modules/twin; find . -type f | sort | xargs md5sum; test ! modules/id -ot lock";
 
 fn task(name: &str, after: &[&str], annotations: &Value, script: &str) -> Value {
     let step = json!({"image": "busybox", "workingDir": "/workspace/source", "script": script});

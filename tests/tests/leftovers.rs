@@ -159,7 +159,7 @@ fn what_is_kept_is_named_once() {
         assert!(directories.iter().all(named), "{kept}: {directories:?}");
         if case.tenon.is_docker() {
             let name = kept.split([' ', ';']).find(|word| word.ends_with("-step-s")).unwrap();
-            let removed = Command::new("docker").args(["rm", name]).output().unwrap();
+            let removed = Command::new("docker").args(["rm", "-f", name]).output().unwrap();
             assert!(removed.status.success(), "{}", String::from_utf8_lossy(&removed.stderr));
         }
         // The next run does not remove what was kept.
