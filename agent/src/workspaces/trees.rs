@@ -1,7 +1,7 @@
 //! Connects claims with the agent's pool of trees, so that a restore only writes the difference to
 //! files that an earlier task or run has used.
 //!
-//! | directory | comes from the pool as | returns to it |
+//! | directory | what the pool provides | when the pool gets it back |
 //! |---|---|---|
 //! | A copy that its attempt can change | an overlay or a tree | when the attempt has ended |
 //! | A copy that readers share | a tree, because not every reader can use an overlay | when the last reader has ended |

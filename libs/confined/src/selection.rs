@@ -48,7 +48,7 @@ pub enum SelectedContent {
     File(SelectedFile),
     /// A symbolic link with this target.
     Link(PathBuf),
-    /// Another name of the earlier file with this path.
+    /// A hard link to the file at this path, which comes earlier in the selection.
     HardLink(PathBuf),
     /// A regular file with this content.
     Generated(Vec<u8>),

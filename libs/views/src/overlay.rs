@@ -24,7 +24,7 @@ const MAX_CHANGES: WalkLimits = WalkLimits { depth: 128, entries: 200_000 };
 /// The maximum total length of their paths, in bytes.
 const MAX_PATH_BYTES: usize = 32 << 20;
 
-/// The entries of an overlay that may differ from those of its tree.
+/// The paths that steps may have created, changed or removed in an overlay.
 #[derive(Debug, Default)]
 pub struct TouchedPaths {
     paths: HashSet<PathBuf>,

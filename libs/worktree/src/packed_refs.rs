@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 /// Without the trait `peeled`, Git resolves the tags that have no line with `^` itself.
 const HEADER: &[u8] = b"# pack-refs with: sorted \n";
-/// Git only looks for the references of one working tree in their own files.
+/// References with these prefixes belong to one working tree. Git ignores them in `packed-refs`.
 const UNPACKED_PREFIXES: [&[u8]; 3] = [b"refs/bisect/", b"refs/rewritten/", b"refs/worktree/"];
 
 /// The lines of `packed-refs`, by the name of the reference.

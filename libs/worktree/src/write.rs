@@ -1,4 +1,5 @@
-//! Writes a selection into a directory, for copies that are used only once.
+//! Copies the selected files into a new directory. This serves temporary copies, which gain nothing
+//! from the pool of trees.
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, Read as _, Write as _};

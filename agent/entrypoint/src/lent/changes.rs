@@ -44,7 +44,8 @@ impl<'a> ListChange<'a> {
     }
 }
 
-/// Appends to a log. The default writes nothing. A missing entry only makes Tenon read its file again.
+/// Records the files whose change time Tenon itself has changed, so that an index can still trust them.
+/// `ChangeLog::default()` records nothing. If a record is lost, Tenon only reads that file again.
 #[derive(Default)]
 pub struct ChangeLog(Option<Mutex<BufWriter<File>>>);
 

@@ -218,7 +218,7 @@ struct Comparison<'a> {
     directory: &'a ConfinedDir,
     start: SnapshotId,
     store: &'a dyn ChunkStore,
-    /// The paths that are hard links to other paths than before.
+    /// The files whose set of hard links has changed.
     relinked: HashSet<TreePath>,
     options: &'a Options,
 }

@@ -69,7 +69,8 @@ pub(super) fn read_unknown(
     Ok(bytes)
 }
 
-/// Reads files in parallel and uploads their chunks. Returns the parts of the files, and their size.
+/// Reads files in parallel and uploads their chunks. Returns the parts that were read, and their
+/// total size in bytes.
 fn run_jobs(
     scan: &Scan,
     files: &[UnreadFile],
