@@ -138,16 +138,11 @@ pub(crate) fn to_selected(entry: ScanEntry) -> SelectedEntry {
         seconds.saturating_mul(1_000_000_000).saturating_add(part.into())
     };
     let FileState { size: bytes, inode, mtime, ctime } = entry.state;
+    let hash = entry.hash().map(|hash| hash.0);
     let content = match entry.kind {
         ScanKind::File => {
             let changed_ns = to_nanoseconds(ctime);
-            SelectedContent::File(SelectedFile {
-                origin: None,
-                bytes,
-                inode,
-                changed_ns,
-                hash: None,
-            })
+            SelectedContent::File(SelectedFile { origin: None, bytes, inode, changed_ns, hash })
         }
         ScanKind::Symlink(target) => SelectedContent::Link(target),
         _ => return SelectedEntry::directory(entry.path),

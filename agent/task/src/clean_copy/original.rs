@@ -120,7 +120,8 @@ fn add_hashes(selection: &mut Selection, volume: &Path, index: &SnapshotIndex) {
     let Ok(prefix) = selection.root.strip_prefix(volume) else { return };
     let split = |time: i64| (time.div_euclid(SECOND_NS), time.rem_euclid(SECOND_NS) as u32);
     for entry in &mut selection.entries {
-        if let SelectedContent::File(file @ SelectedFile { origin: None, .. }) = &mut entry.content
+        if let SelectedContent::File(file @ SelectedFile { origin: None, hash: None, .. }) =
+            &mut entry.content
         {
             let (mtime, ctime) = (split(entry.modified_ns), split(file.changed_ns));
             let state = FileState { size: file.bytes, inode: file.inode, mtime, ctime };

@@ -13,7 +13,10 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use tenon_blobs::{Choice, Error, OpenDirectory, Scan, ScanEntry, Selector};
+use tenon_blobs::{
+    Choice, Error, OpenDirectory, Options, Scan, ScanEntry, Selector, SnapshotIndex, hash_files,
+    hides_changes,
+};
 use tenon_confined::Selection;
 
 use crate::entry_list::{EntryList, to_selected};
@@ -55,6 +58,11 @@ impl CleanFiles {
             error => io::Error::other(error),
         })?;
         let (finished, mut warnings) = (selector.rules.finish(&mut scan), BTreeSet::new());
+        if hides_changes(selector.rules.root()) {
+            // Only the content shows whether a file differs from its earlier copy.
+            let hashed = hash_files(&mut scan, &mut SnapshotIndex::default(), &Options::default());
+            hashed.map_err(io::Error::other)?;
+        }
         let mut list = EntryList::new(source, limits, is_cancelled);
         for entry in scan.entries.into_iter().skip(1) {
             if entry.name() == ".git" {

@@ -176,3 +176,20 @@ fn a_selection_only_changes_with_the_files_of_the_copy() {
     home.run("main", "touch -r gone time.log; cp -p time.log gone");
     assert_ne!(select(), first);
 }
+
+#[test]
+fn files_in_memory_are_identified_by_their_content() {
+    let directory = tempfile::tempdir_in("/dev/shm").unwrap();
+    let source = directory.path().canonicalize().unwrap();
+    let hash_of = |content: &str| {
+        fs::write(source.join("data"), content).unwrap();
+        let files =
+            CleanFiles::select(&source, &Scope::Machine, CopyLimits::default(), &[], &|| false);
+        match &files.unwrap().selection.entries[0].content {
+            tenon_confined::SelectedContent::File(file) => file.hash.unwrap(),
+            other => panic!("{other:?}"),
+        }
+    };
+    assert_eq!(hash_of("one"), hash_of("one"));
+    assert_ne!(hash_of("one"), hash_of("two"));
+}
