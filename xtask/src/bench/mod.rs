@@ -30,8 +30,8 @@ Suites:
   builds         The Node.js example and a task with a user namespace, compared with `docker run`
   changes        Uploads, jobs and cache hits in a project with 5,000 and 50,000 files, compared with
                  `git status`, `cp -a` and act; lists, waits, logs and `tenon validate`
-    --only NAME    Only upload, checkout, inputs, outputs, act, lists, waits, logs or validate;
-                   can be repeated
+    --only NAME    Only upload, checkout, inputs, outputs, everyday, act, lists, waits, logs or
+                   validate; can be repeated
     --files COUNT  Only a project with this number of files
   hosts          Tasks with a list of hosts, compared with the same tasks without one
   local          `tenon run` on this machine, compared with `docker run`

@@ -4,6 +4,7 @@
 //! Each value is the ratio to a baseline that is measured in turn with it.
 
 mod cluster;
+mod everyday;
 mod files;
 mod operations;
 mod project;
@@ -26,11 +27,12 @@ type WithProject = fn(&Site, &Project<'_>) -> Result<Vec<Measure>>;
 type Alone = fn(&Site) -> Result<Vec<Measure>>;
 
 /// The measurements for each size of a project, with their names for `--only`.
-const WITH_PROJECT: [(&str, WithProject); 5] = [
+const WITH_PROJECT: [(&str, WithProject); 6] = [
     ("upload", files::uploads),
     ("checkout", files::checkouts),
     ("inputs", files::unchanged_inputs),
     ("outputs", files::restored_outputs),
+    ("everyday", everyday::measure),
     ("act", workflow::beside_act),
 ];
 const ALONE: [(&str, Alone); 4] = [
