@@ -1,12 +1,14 @@
 //! The file of an index: a magic number with a version, the ID of the snapshot, the notes, the
 //! entries, and the hash of all this. A damaged file, or one with another version, is ignored.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Write;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::Arc;
+
+use indexmap::IndexMap;
 
 use super::{FileState, IndexEntry, SnapshotIndex};
 use crate::manifest::{Decoder, Encode, Record};
@@ -34,7 +36,7 @@ impl SnapshotIndex {
             notes.insert(rest.bytes(body.len()).ok()?, rest.bytes(body.len()).ok()?);
         }
         let count = usize::try_from(rest.number().ok()?).ok().filter(|it| *it < body.len())?;
-        let (mut files, mut segments) = (HashMap::with_capacity(count), 0);
+        let (mut files, mut segments) = (IndexMap::with_capacity(count), 0);
         for _ in 0..count {
             let path = rest.bytes(1 << 20).ok()?;
             let mut time = || Some((rest.number().ok()? as i64, rest.small().ok()?));
@@ -98,7 +100,7 @@ impl SnapshotIndex {
         bytes.number(self.files.len() as u64);
         // Loaded entries then lie in memory in about the order in which a scan needs them.
         let mut files = Vec::from_iter(self.files.iter());
-        files.sort_unstable_by_key(|(path, _)| *path);
+        files.sort_by_key(|(path, _)| *path);
         for (path, known) in files {
             bytes.bytes(path);
             for (seconds, nanoseconds) in [known.seen.mtime, known.seen.ctime] {

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use directory::IndexDirectory;
+use indexmap::IndexMap;
 
 use crate::manifest::{Encode, Segment, Xattrs};
 use crate::scan::Source;
@@ -37,7 +38,9 @@ const MAX_TICK: Duration = Duration::from_millis(10);
 /// changed.
 #[derive(Clone, Debug, Default)]
 pub struct SnapshotIndex {
-    files: Arc<HashMap<Arc<[u8]>, Arc<IndexEntry>>>,
+    /// The order of insertion is about that of the entries in memory. Visiting or freeing them in
+    /// the order of a hash table takes several times as long.
+    files: Arc<IndexMap<Arc<[u8]>, Arc<IndexEntry>>>,
     segments: usize,
     snapshot: Option<SnapshotId>,
     notes: Arc<BTreeMap<Vec<u8>, Vec<u8>>>,

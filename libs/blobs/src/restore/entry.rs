@@ -263,7 +263,7 @@ impl<'a> EntryWriter<'a> {
         let present = present.filter(|_| may_stay);
         let known = present.as_ref().and_then(|stat| {
             let known = self.shared.previous?.get(&path)?;
-            (known.seen == sys::file_state(stat) && known.seen.size == size).then(|| known.clone())
+            (known.seen == sys::file_state(stat) && known.seen.size == size).then_some(known)
         });
         let target = Arc::new(RestoredFile {
             directory,

@@ -73,7 +73,7 @@ pub(super) struct RestoredFile<'a> {
     pub present: Option<Stat>,
     /// The index entry that an earlier save or restore recorded for the file on disk. `None` if the
     /// file has changed since then.
-    pub known: Option<IndexEntry>,
+    pub known: Option<&'a IndexEntry>,
     /// The file's segments, collected up to a limit for the index that the restore returns.
     pub content: Mutex<Vec<Segment>>,
     pub file: Mutex<Option<Arc<File>>>,
