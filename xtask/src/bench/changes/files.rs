@@ -1,6 +1,6 @@
 //! The cost of a project's files for uploads, jobs and cached tasks.
 
-use std::net::TcpListener;
+use std::net::{TcpListener, TcpStream};
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -9,6 +9,7 @@ use super::cluster::Cluster;
 use super::compare;
 use super::project::Project;
 use super::site::{Events, Site, pipeline, seconds, task_with_files};
+use crate::bench::http;
 use crate::bench::measure::{Goal, Measure};
 use crate::command::Result;
 use crate::files::write_file;
@@ -60,7 +61,7 @@ pub fn checkouts(site: &Site, project: &Project<'_>) -> Result<Vec<Measure>> {
     let (_server, url) = serve_repositories(site)?;
     let remote = format!("{}/app.git", site.dir.display());
     let mut connect = site.shell(&format!(
-        r#"git clone -q --bare {} app.git; cd app.git; git config uploadpack.allowFilter true
+        r#"git clone -q --bare {} app.git; cd app.git
         printf secret-of-the-benchmark > hooks/secret
         "$0" repos add {url}/app.git --forge git --poll 0 --secret-file hooks/secret
         mv hooks/secret hooks/tenon-secret
@@ -88,14 +89,15 @@ pub fn checkouts(site: &Site, project: &Project<'_>) -> Result<Vec<Measure>> {
 /// Starts a Git server for the repositories of a site, and returns it with its URL.
 fn serve_repositories(site: &Site) -> Result<(Process, String)> {
     let address = TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr());
-    let port = address.map_err(|error| format!("cannot find a free port: {error}"))?.port();
-    let daemon = site.shell(&format!(
-        r#"exec "$(git --exec-path)/git-daemon" --verbose --export-all --base-path=. \
-        --listen=127.0.0.1 --port={port}"#
+    let address = address.map_err(|error| format!("cannot find a free port: {error}"))?;
+    let httpd = site.shell(&format!(
+        r"mkdir cgi-bin
+        printf '#!/bin/sh\nGIT_PROJECT_ROOT=.. GIT_HTTP_EXPORT_ALL=1 git http-backend' > cgi-bin/git
+        chmod +x cgi-bin/git; exec busybox httpd -f -p {address}"
     ));
-    let mut server = Process::start(daemon, &site.dir.join("git.log"))?;
-    server.wait(Duration::from_secs(30), |output| output.contains("Ready"))?;
-    Ok((server, format!("git://127.0.0.1:{port}")))
+    let server = Process::start(httpd, &site.dir.join("git.log"))?;
+    http::poll("the Git server", Duration::from_secs(30), || Ok(TcpStream::connect(address).ok()))?;
+    Ok((server, format!("http://{address}/cgi-bin/git")))
 }
 
 /// Measures a whole local run whose only task is skipped, because its inputs are unchanged.
