@@ -17,11 +17,12 @@ use crate::journeys::process::Process;
 
 const COPY: &str = "`cp -a` and `rm -r`";
 const STATUS: &str = "`git status`";
+const CHANGE: &str = "date >> src/package-0/module-0.js";
 
 /// Returns a run with one job that has a clean copy, as in the pipeline of `tenon init`.
 fn job_with_clean_copy() -> Value {
     let annotations = json!({"tenon.dev/clean-copy": "source"});
-    let mut job = task_with_files("job", "date >> src/package-0/module-0.js", &annotations);
+    let mut job = task_with_files("job", CHANGE, &annotations);
     job["taskSpec"]["workspaces"][0]["readOnly"] = json!(true);
     pipeline(&[job])
 }
@@ -30,8 +31,7 @@ fn job_with_clean_copy() -> Value {
 pub fn uploads(site: &Site, project: &Project<'_>) -> Result<Vec<Measure>> {
     let cluster = Cluster::start(site, "containers")?;
     let (job, binding, files) = (job_with_clean_copy(), project.binding(), project.files);
-    let run = || seconds(cluster.run(&job, &["-w", &binding])?);
-    eprintln!("first run: {:.2} s", run()?);
+    eprintln!("first run: {:.2} s", seconds(cluster.run(&job, &["-w", &binding])?)?);
     let mut count = 1;
     let submit = || {
         cluster.wait_until_idle()?;
@@ -41,10 +41,15 @@ pub fn uploads(site: &Site, project: &Project<'_>) -> Result<Vec<Measure>> {
     };
     let name = format!("{files} files: submitting an unchanged project to a cluster");
     let client = compare(&name, submit, (STATUS, || project.time_status()), Goal::AtMost(3.0))?;
-    let next_commit = || project.commit().and_then(|()| cluster.measure_agent(|| run().map(drop)));
-    let name = format!("{files} files: agent's processor time for a job on the next upload");
-    let agent = compare(&name, next_commit, (COPY, || project.time_copy()), Goal::AtMost(0.25))?;
-    Ok(vec![client, agent])
+    let measure_job = |what: &str, job: &Value| {
+        let run = || seconds(cluster.run(job, &["-w", &binding])?).map(drop);
+        run()?;
+        let next_commit = || project.commit().and_then(|()| cluster.measure_agent(run));
+        let name = format!("{files} files: agent's processor time for {what} of the next upload");
+        compare(&name, next_commit, (COPY, || project.time_copy()), Goal::AtMost(0.25))
+    };
+    let writer = pipeline(&[task_with_files("job", CHANGE, &json!({}))]);
+    Ok(vec![client, measure_job("a clean copy", &job)?, measure_job("a writer", &writer)?])
 }
 
 /// Measures the agent for the next push to a connected repository, including the checkout.
