@@ -17,7 +17,7 @@ use super::measure::{Goal, Measure, median};
 use crate::command::Result;
 use crate::journeys::testbed::find_or_build_tenon;
 use crate::release_package::PROFILE;
-use crate::{docker_daemon, images};
+use crate::{debian_packages, docker_daemon, images};
 
 const FILE_COUNTS: [usize; 2] = [5_000, 50_000];
 /// The number of measurements of which the median is reported.
@@ -47,6 +47,7 @@ pub fn run(options: &[String], ask: bool) -> Result<Vec<Measure>> {
     let (only, counts) = parse_options(options)?;
     let is_selected = |name: &str| only.is_empty() || only.contains(&name);
     let program = find_or_build_tenon(PROFILE)?;
+    debian_packages::install_missing(ask, &[("busybox", "busybox-static"), ("zstd", "zstd")])?;
     let _daemon = docker_daemon::ensure_running(ask)?;
     images::build_only(&["busybox", "ubuntu"])?;
     let mut measures = Vec::new();
