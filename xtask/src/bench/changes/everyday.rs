@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::cluster::Cluster;
 use super::compare;
-use super::project::Project;
+use super::project::{COPY, Project, STATUS};
 use super::site::{Site, pipeline, seconds, task_with_files};
 use crate::bench::measure::{Goal, Measure};
 use crate::command::Result;
@@ -16,10 +16,10 @@ pub fn measure(site: &Site, project: &Project<'_>) -> Result<Vec<Measure>> {
     let (direct, copied) = (project.binding(), format!("{}:copy", project.binding()));
     run_locally(&direct)?;
     let name = format!("{files} files: local run in the project");
-    let status = ("`git status`", || project.time_status());
+    let status = (STATUS, || project.time_status());
     let in_place = compare(&name, || run_locally(&direct), status, Goal::None)?;
     let name = format!("{files} files: local run with `:copy`");
-    let copy = ("`cp -a` and `rm -r`", || project.time_copy());
+    let copy = (COPY, || project.time_copy());
     let in_copy = compare(&name, || run_locally(&copied), copy, Goal::None)?;
 
     let cluster = Cluster::start(site, "containers")?;

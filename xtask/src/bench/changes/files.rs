@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::cluster::Cluster;
 use super::compare;
-use super::project::Project;
+use super::project::{COPY, Project, STATUS};
 use super::site::{Events, Site, pipeline, seconds, task_with_files};
 use crate::bench::http;
 use crate::bench::measure::{Goal, Measure};
@@ -15,8 +15,6 @@ use crate::command::Result;
 use crate::files::write_file;
 use crate::journeys::process::Process;
 
-const COPY: &str = "`cp -a` and `rm -r`";
-const STATUS: &str = "`git status`";
 const CHANGE: &str = "date >> src/package-0/module-0.js";
 
 /// Returns a run with one job that has a clean copy, as in the pipeline of `tenon init`.

@@ -7,6 +7,10 @@ use super::site::{Site, seconds};
 use crate::command::Result;
 use crate::files::write_file;
 
+/// The name of the baseline that [`Project::time_copy`] measures.
+pub const COPY: &str = "`cp -a` and `rm -r`";
+/// The name of the baseline that [`Project::time_status`] measures.
+pub const STATUS: &str = "`git status`";
 /// The number of files that a commit changes.
 const CHANGED_FILES: usize = 20;
 const FILES_PER_PACKAGE: usize = 25;
