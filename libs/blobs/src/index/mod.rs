@@ -38,8 +38,8 @@ const MAX_TICK: Duration = Duration::from_millis(10);
 /// changed.
 #[derive(Clone, Debug, Default)]
 pub struct SnapshotIndex {
-    /// The order of insertion is about that of the entries in memory. Visiting or freeing them in
-    /// the order of a hash table takes several times as long.
+    /// The entries by path. An `IndexMap` visits and frees them in the order of their allocation,
+    /// which causes fewer cache misses than the random order of a `HashMap`.
     files: Arc<IndexMap<Arc<[u8]>, Arc<IndexEntry>>>,
     segments: usize,
     snapshot: Option<SnapshotId>,

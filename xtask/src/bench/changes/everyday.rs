@@ -1,4 +1,4 @@
-//! Everyday commands that handle all files of a project.
+//! Benchmarks for common commands whose time depends on the number of files in a project.
 
 use serde_json::json;
 
@@ -9,7 +9,8 @@ use super::site::{Site, pipeline, seconds, task_with_files};
 use crate::bench::measure::{Goal, Measure};
 use crate::command::Result;
 
-/// Measures a local run in the project, one in a copy of it, and the download of a run's files.
+/// Measures `tenon run` with the project as its workspace, `tenon run` with `:copy`, and
+/// `tenon runs files --to`.
 pub fn measure(site: &Site, project: &Project<'_>) -> Result<Vec<Measure>> {
     let (run, files) = (pipeline(&[task_with_files("step", "true", &json!({}))]), project.files);
     let run_locally = |binding: &str| seconds(site.run(&run, &["-w", binding])?);

@@ -15,12 +15,12 @@ use crate::command::Result;
 use crate::files::write_file;
 use crate::journeys::process::Process;
 
-const CHANGE: &str = "date >> src/package-0/module-0.js";
+const EDIT_SCRIPT: &str = "date >> src/package-0/module-0.js";
 
 /// Returns a run with one job that has a clean copy, as in the pipeline of `tenon init`.
 fn job_with_clean_copy() -> Value {
     let annotations = json!({"tenon.dev/clean-copy": "source"});
-    let mut job = task_with_files("job", CHANGE, &annotations);
+    let mut job = task_with_files("job", EDIT_SCRIPT, &annotations);
     job["taskSpec"]["workspaces"][0]["readOnly"] = json!(true);
     pipeline(&[job])
 }
@@ -46,7 +46,7 @@ pub fn uploads(site: &Site, project: &Project<'_>) -> Result<Vec<Measure>> {
         let name = format!("{files} files: agent's processor time for {what} of the next upload");
         compare(&name, next_commit, (COPY, || project.time_copy()), Goal::AtMost(0.25))
     };
-    let writer = pipeline(&[task_with_files("job", CHANGE, &json!({}))]);
+    let writer = pipeline(&[task_with_files("job", EDIT_SCRIPT, &json!({}))]);
     Ok(vec![client, measure_job("a clean copy", &job)?, measure_job("a writer", &writer)?])
 }
 
