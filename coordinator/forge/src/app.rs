@@ -1,14 +1,12 @@
 //! Authentication as a GitHub App: signs a JSON Web Token, and requests an access token for one
 //! repository.
 
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use ring::rand::SystemRandom;
-use ring::signature::{RSA_PKCS1_SHA256, RsaKeyPair};
+use ring::signature::RsaKeyPair;
 use rustls_pki_types::PrivateKeyDer;
 use rustls_pki_types::pem::PemObject;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use tenon_jwt::{Algorithm, EncodingKey, Header};
 
 use crate::api::{ApiCall, RepositoryApi};
 use crate::json::{number, text};
@@ -36,35 +34,30 @@ impl App {
         self.parse_private_key().map(drop)
     }
 
-    fn parse_private_key(&self) -> Result<RsaKeyPair, String> {
+    fn parse_private_key(&self) -> Result<EncodingKey, String> {
         let wrong = |why: &str| {
             format!(
                 "{why}; use the private key file that GitHub created for the App. It begins with -----BEGIN"
             )
         };
         let key = PrivateKeyDer::from_pem_slice(self.key.as_bytes());
-        let pair = match key.map_err(|_| wrong("this is not a private key"))? {
+        let key = key.map_err(|_| wrong("this is not a private key"))?;
+        let pair = match &key {
             PrivateKeyDer::Pkcs1(der) => RsaKeyPair::from_der(der.secret_pkcs1_der()),
             PrivateKeyDer::Pkcs8(der) => RsaKeyPair::from_pkcs8(der.secret_pkcs8_der()),
             _ => return Err(wrong("this is not an RSA key")),
         };
-        pair.map_err(|error| wrong(&error.to_string()))
+        pair.map_err(|error| wrong(&error.to_string()))?;
+        Ok(EncodingKey::from_rsa_der(key.secret_der()))
     }
 
     /// Creates the JSON Web Token with which the App authenticates itself to GitHub. `now` is in
     /// seconds since 1970. The token is valid for nine minutes.
     pub fn create_jwt(&self, now: u64) -> Result<String, String> {
-        let pair = self.parse_private_key()?;
-        let part = |value: Value| URL_SAFE_NO_PAD.encode(value.to_string());
+        let key = self.parse_private_key()?;
         let claims = json!({"iat": now - CLOCK_SKEW_SECONDS, "exp": now + TOKEN_LIFETIME_SECONDS, "iss": self.id});
-        let content = format!("{}.{}", part(json!({"alg": "RS256", "typ": "JWT"})), part(claims));
-        let mut signature = vec![0; pair.public().modulus_len()];
-        // The random numbers only protect the key against timing attacks. They do not change the
-        // signature.
-        let signed =
-            pair.sign(&RSA_PKCS1_SHA256, &SystemRandom::new(), content.as_bytes(), &mut signature);
-        signed.map_err(|_| "the private key of the App cannot create a signature".to_owned())?;
-        Ok(format!("{content}.{}", URL_SAFE_NO_PAD.encode(signature)))
+        tenon_jwt::sign(&Header::new(Algorithm::RS256), &claims, &key)
+            .map_err(|_| "the private key of the App cannot create a signature".to_owned())
     }
 }
 

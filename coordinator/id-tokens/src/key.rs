@@ -2,16 +2,13 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
-use ring::digest::{SHA256, digest};
 use ring::rand::SystemRandom;
-use ring::signature::{
-    ECDSA_P256_SHA256_FIXED_SIGNING as P256, EcdsaKeyPair, KeyPair as _, RSA_PKCS1_SHA256,
-    RsaKeyPair, RsaPublicKeyComponents,
-};
+use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING as P256, EcdsaKeyPair};
 use rustls_pki_types::PrivateKeyDer;
 use rustls_pki_types::pem::PemObject as _;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::Value;
+use tenon_jwt::{EncodingKey, Header};
 
 use crate::Error;
 
@@ -32,6 +29,14 @@ impl Algorithm {
             Algorithm::Rs256 => "RS256",
         }
     }
+
+    /// Returns the arguments with which `tenon_jwt` uses a private key in DER format.
+    fn with_key(self, der: &[u8]) -> (tenon_jwt::Algorithm, EncodingKey) {
+        match self {
+            Algorithm::Es256 => (tenon_jwt::Algorithm::ES256, EncodingKey::from_ec_der(der)),
+            Algorithm::Rs256 => (tenon_jwt::Algorithm::RS256, EncodingKey::from_rsa_der(der)),
+        }
+    }
 }
 
 /// A private key that signs ID tokens. The type does not implement `Debug`, so that the key cannot
@@ -50,51 +55,6 @@ pub struct SigningKey {
     private: String,
 }
 
-enum ParsedKey {
-    Ecdsa(Box<EcdsaKeyPair>),
-    Rsa(Box<RsaKeyPair>),
-}
-
-impl ParsedKey {
-    fn from_der(der: &[u8]) -> Result<ParsedKey, Error> {
-        if let Ok(pair) = EcdsaKeyPair::from_pkcs8(&P256, der, &SystemRandom::new()) {
-            return Ok(ParsedKey::Ecdsa(Box::new(pair)));
-        }
-        let pair = RsaKeyPair::from_pkcs8(der).or_else(|_| RsaKeyPair::from_der(der));
-        pair.map(|pair| ParsedKey::Rsa(Box::new(pair))).map_err(|_| Error::InvalidKey)
-    }
-
-    /// Returns the required fields of the public JSON Web Key, in the alphabetical order that the
-    /// thumbprint requires.
-    fn public_fields(&self) -> (Algorithm, Value) {
-        match self {
-            ParsedKey::Ecdsa(pair) => {
-                // The public key consists of a format byte and two coordinates of 32 bytes each.
-                let (x, y) = pair.public_key().as_ref()[1..].split_at(32);
-                let (x, y) = (BASE64.encode(x), BASE64.encode(y));
-                (Algorithm::Es256, json!({"crv": "P-256", "kty": "EC", "x": x, "y": y}))
-            }
-            ParsedKey::Rsa(pair) => {
-                let parts = RsaPublicKeyComponents::<Vec<u8>>::from(pair.public());
-                let (e, n) = (BASE64.encode(parts.e), BASE64.encode(parts.n));
-                (Algorithm::Rs256, json!({"e": e, "kty": "RSA", "n": n}))
-            }
-        }
-    }
-
-    fn sign(&self, message: &[u8]) -> Result<Vec<u8>, ring::error::Unspecified> {
-        let random = SystemRandom::new();
-        match self {
-            ParsedKey::Ecdsa(pair) => Ok(pair.sign(&random, message)?.as_ref().to_vec()),
-            ParsedKey::Rsa(pair) => {
-                let mut signature = vec![0; pair.public().modulus_len()];
-                pair.sign(&RSA_PKCS1_SHA256, &random, message, &mut signature)?;
-                Ok(signature)
-            }
-        }
-    }
-}
-
 impl SigningKey {
     /// Generates a random ES256 key.
     pub fn generate() -> Result<SigningKey, Error> {
@@ -109,23 +69,48 @@ impl SigningKey {
     }
 
     fn from_der(der: &[u8]) -> Result<SigningKey, Error> {
-        let key = ParsedKey::from_der(der)?;
+        let parse = |algorithm: Algorithm| {
+            let (name, key) = algorithm.with_key(der);
+            let (id, public) = tenon_jwt::describe_key(&key, name).ok()?;
+            Some(SigningKey { id, algorithm, signs_from: 0, public, private: BASE64.encode(der) })
+        };
+        let key = parse(Algorithm::Es256).or_else(|| parse(Algorithm::Rs256));
         // Some inconsistent RSA keys can be parsed, and only fail when they sign.
-        key.sign(b"test").map_err(|_| Error::InvalidKey)?;
-        let (algorithm, mut public) = key.public_fields();
-        let id = BASE64.encode(digest(&SHA256, public.to_string().as_bytes()));
-        public["kid"] = id.clone().into();
-        public["alg"] = algorithm.name().into();
-        public["use"] = "sig".into();
-        Ok(SigningKey { id, algorithm, signs_from: 0, public, private: BASE64.encode(der) })
+        key.filter(|key| key.sign(&Value::Null).is_ok()).ok_or(Error::InvalidKey)
     }
 
     /// Creates a signed JSON Web Token with the given claims.
     pub(crate) fn sign(&self, claims: &Value) -> Result<String, Error> {
         let der = BASE64.decode(&self.private).map_err(|_| Error::InvalidKey)?;
-        let header = json!({"alg": self.algorithm.name(), "kid": self.id, "typ": "JWT"});
-        let content = [&header, claims].map(|part| BASE64.encode(part.to_string())).join(".");
-        let signature = ParsedKey::from_der(&der)?.sign(content.as_bytes());
-        Ok(format!("{content}.{}", BASE64.encode(signature.map_err(|_| Error::Cryptography)?)))
+        let (algorithm, key) = self.algorithm.with_key(&der);
+        let header = Header { kid: Some(self.id.clone()), ..Header::new(algorithm) };
+        tenon_jwt::sign(&header, claims, &key).map_err(|_| Error::Cryptography)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ring::digest::{SHA256, digest};
+    use serde_json::json;
+    use tenon_jwt::DecodingKey;
+
+    use super::*;
+
+    #[test]
+    fn the_published_key_has_its_thumbprint_as_id_and_verifies_tokens() {
+        let key = SigningKey::generate().unwrap();
+        let [x, y] = ["x", "y"].map(|name| key.public[name].as_str().unwrap());
+        let required = json!({"crv": "P-256", "kty": "EC", "x": x, "y": y});
+        assert_eq!(key.id, BASE64.encode(digest(&SHA256, required.to_string().as_bytes())));
+        assert_eq!(
+            key.public,
+            json!({"alg": "ES256", "crv": "P-256", "kid": key.id, "kty": "EC", "use": "sig", "x": x, "y": y})
+        );
+
+        let token = key.sign(&json!({"sub": "a"})).unwrap();
+        let header = tenon_jwt::decode_header(&token).unwrap();
+        assert_eq!(header.kid.as_ref(), Some(&key.id));
+        let public = DecodingKey::from_ec_components(x, y).unwrap();
+        assert_eq!(tenon_jwt::verify_signature(&token, &public, header.alg).unwrap()["sub"], "a");
     }
 }

@@ -1,10 +1,8 @@
 //! Verifies the signature and the claims of an ID token.
 
-use base64::Engine;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use ring::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey};
 use serde::Deserialize;
 use serde_json::Value;
+use tenon_jwt::{Algorithm, DecodingKey, ErrorKind};
 
 use crate::error::{Error, Result};
 use crate::profile::Claims;
@@ -12,7 +10,15 @@ use crate::profile::Claims;
 /// The tolerated difference between the clocks of the coordinator and the provider, in seconds.
 const CLOCK_SKEW_SECONDS: i64 = 60;
 /// The accepted signature algorithms. All of them use public keys.
-const ALGORITHMS: [&str; 7] = ["RS256", "RS384", "RS512", "PS256", "ES256", "ES384", "EdDSA"];
+const ALGORITHMS: [Algorithm; 7] = [
+    Algorithm::RS256,
+    Algorithm::RS384,
+    Algorithm::RS512,
+    Algorithm::PS256,
+    Algorithm::ES256,
+    Algorithm::ES384,
+    Algorithm::EdDSA,
+];
 
 /// The public keys of a provider, as a JSON Web Key Set.
 #[derive(Deserialize)]
@@ -41,51 +47,38 @@ pub(crate) fn verify(token: &str, keys: &KeySet, expected: &ExpectedClaims<'_>) 
 }
 
 fn verify_signature(token: &str, keys: &KeySet) -> Result<Claims, String> {
-    let malformed = || "it is not a signed JSON Web Token".to_owned();
-    let (signed, signature) = token.rsplit_once('.').ok_or_else(malformed)?;
-    let (header, claims) = signed.split_once('.').ok_or_else(malformed)?;
-    let parse = |part| serde_json::from_slice::<Claims>(&decode(part)?).ok();
-    let (header, claims) = parse(header).zip(parse(claims)).ok_or_else(malformed)?;
-    let signature = decode(signature).ok_or_else(malformed)?;
-    let algorithm = text(&header, "alg").unwrap_or_default();
-    if !ALGORITHMS.contains(&algorithm) {
-        return Err(format!("the algorithm {algorithm:?} is not one of {}", ALGORITHMS.join(", ")));
+    let header = tenon_jwt::decode_header(token).map_err(|_| {
+        format!(
+            "it is not a JSON Web Token that is signed with one of the algorithms {ALGORITHMS:?}"
+        )
+    })?;
+    if !ALGORITHMS.contains(&header.alg) {
+        return Err(format!("the algorithm {:?} is not one of {ALGORITHMS:?}", header.alg));
     }
-    let mut candidates = keys.keys.iter().filter(|key| {
-        text(&header, "kid").is_none_or(|id| text(key, "kid") == Some(id))
+    let candidates = keys.keys.iter().filter(|key| {
+        header.kid.as_deref().is_none_or(|id| text(key, "kid") == Some(id))
             && text(key, "use").is_none_or(|purpose| purpose == "sig")
     });
-    match candidates
-        .any(|key| verify_with_key(key, algorithm, signed.as_bytes(), &signature).is_some())
-    {
-        true => Ok(claims),
-        false => Err("its signature matches none of the provider's keys".to_owned()),
+    for key in candidates.filter_map(parse_key) {
+        match tenon_jwt::verify_signature(token, &key, header.alg)
+            .map_err(tenon_jwt::Error::into_kind)
+        {
+            Ok(claims) => return Ok(claims),
+            Err(ErrorKind::InvalidSignature | ErrorKind::InvalidKeyFormat) => {}
+            Err(_) => return Err("it is not a valid JSON Web Token".to_owned()),
+        }
     }
+    Err("its signature matches none of the provider's keys".to_owned())
 }
 
-/// Verifies a signature with one JSON Web Key. Returns `None` if the signature is wrong, or if the
-/// key is not suitable for the algorithm.
-fn verify_with_key(key: &Claims, algorithm: &str, message: &[u8], signature: &[u8]) -> Option<()> {
-    let part = |name| decode(text(key, name)?);
-    let rsa = |parameters| {
-        // Some providers encode the modulus with a leading zero byte, which ring rejects.
-        let n: Vec<u8> = part("n")?.into_iter().skip_while(|byte| *byte == 0).collect();
-        RsaPublicKeyComponents { n, e: part("e")? }.verify(parameters, message, signature).ok()
-    };
-    let ecdsa = |curve| {
-        let uncompressed_point = [vec![4], part("x")?, part("y")?].concat();
-        UnparsedPublicKey::new(curve, uncompressed_point).verify(message, signature).ok()
-    };
-    match (text(key, "kty")?, algorithm) {
-        ("RSA", "RS256") => rsa(&signature::RSA_PKCS1_2048_8192_SHA256),
-        ("RSA", "RS384") => rsa(&signature::RSA_PKCS1_2048_8192_SHA384),
-        ("RSA", "RS512") => rsa(&signature::RSA_PKCS1_2048_8192_SHA512),
-        ("RSA", "PS256") => rsa(&signature::RSA_PSS_2048_8192_SHA256),
-        ("EC", "ES256") => ecdsa(&signature::ECDSA_P256_SHA256_FIXED),
-        ("EC", "ES384") => ecdsa(&signature::ECDSA_P384_SHA384_FIXED),
-        ("OKP", "EdDSA") => {
-            UnparsedPublicKey::new(&signature::ED25519, part("x")?).verify(message, signature).ok()
-        }
+/// Parses a JSON Web Key. Returns `None` if it is invalid, or is not a public key.
+fn parse_key(key: &Claims) -> Option<DecodingKey> {
+    // Padding is tolerated, although the standard forbids it.
+    let part = |name| Some(text(key, name)?.trim_end_matches('='));
+    match text(key, "kty")? {
+        "RSA" => DecodingKey::from_rsa_components(part("n")?, part("e")?).ok(),
+        "EC" => DecodingKey::from_ec_components(part("x")?, part("y")?).ok(),
+        "OKP" => DecodingKey::from_ed_components(part("x")?).ok(),
         _ => None,
     }
 }
@@ -131,12 +124,10 @@ fn text<'a>(object: &'a Claims, name: &str) -> Option<&'a str> {
     object.get(name)?.as_str()
 }
 
-fn decode(text: &str) -> Option<Vec<u8>> {
-    URL_SAFE_NO_PAD.decode(text.trim_end_matches('=')).ok()
-}
-
 #[cfg(test)]
 mod tests {
+    use base64::Engine as _;
+    use base64::engine::general_purpose::URL_SAFE_NO_PAD;
     use ring::signature::{Ed25519KeyPair, KeyPair};
     use serde_json::json;
 
@@ -161,6 +152,27 @@ mod tests {
             now: NOW,
         };
         verify(&format!("{signed}.{signature}"), &serde_json::from_value(keys).unwrap(), &expected)
+    }
+
+    /// The tokens were signed with the Python package `cryptography`. The modulus of the RSA key has
+    /// a leading zero byte and padding.
+    #[test]
+    fn signatures_of_all_algorithms_are_verified() {
+        let samples: Value = serde_json::from_str(include_str!("id_token_samples.json")).unwrap();
+        let keys = KeySet::deserialize(&samples).unwrap();
+        let mut encryption_keys = KeySet::deserialize(&samples).unwrap();
+        for key in &mut encryption_keys.keys {
+            key.insert("use".to_owned(), "enc".into());
+        }
+        for algorithm in ALGORITHMS {
+            let token = samples["tokens"][format!("{algorithm:?}")].as_str().unwrap();
+            assert_eq!(verify_signature(token, &keys).unwrap()["sub"], "ann", "{algorithm:?}");
+            assert!(verify_signature(token, &encryption_keys).is_err(), "{algorithm:?}");
+            let claims = |name| URL_SAFE_NO_PAD.encode(json!({"sub": name}).to_string());
+            let changed = token.replace(&claims("ann"), &claims("bob"));
+            let error = verify_signature(&changed, &keys).unwrap_err();
+            assert!(error.contains("signature"), "{algorithm:?}: {error}");
+        }
     }
 
     #[test]
