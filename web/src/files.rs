@@ -238,7 +238,7 @@ fn compute_version() -> String {
         hash.update(file.bytes.len().to_le_bytes());
         hash.update(file.bytes);
     }
-    hash.finalize().iter().take(8).map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(&hash.finalize()[..8])
 }
 
 fn gzip(bytes: &[u8]) -> Vec<u8> {
@@ -297,9 +297,7 @@ mod tests {
         for line in sums.lines() {
             let (sum, name) = line.split_once("  ").unwrap();
             let bytes = find_embedded(name).unwrap().bytes;
-            let found: String =
-                Sha256::digest(bytes).iter().map(|it| format!("{it:02x}")).collect();
-            assert_eq!(found, sum, "{name}");
+            assert_eq!(hex::encode(Sha256::digest(bytes)), sum, "{name}");
         }
         let vendored = EMBEDDED.iter().filter(|file| file.name.starts_with("vendor/"));
         assert_eq!(vendored.count(), sums.lines().count());

@@ -166,7 +166,9 @@ impl<'a> WebhookRequest<'a> {
             None => None,
         };
         let signature = signature.map(|text| text.strip_prefix("sha256=").unwrap_or(text));
-        let Some(signature) = signature.and_then(decode_hex) else { return false };
+        let Some(signature) = signature.and_then(|text| hex::decode(text).ok()) else {
+            return false;
+        };
         !secret.is_empty() && start_hmac(secret, self.body).verify_slice(&signature).is_ok()
     }
 
@@ -209,15 +211,7 @@ fn start_hmac(secret: &str, body: &[u8]) -> Hmac<Sha256> {
     mac.expect("a key of HMAC may have any length").chain_update(body)
 }
 
-fn decode_hex(text: &str) -> Option<Vec<u8>> {
-    let digits = text.as_bytes();
-    let pair = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
-    let is_whole = digits.len().is_multiple_of(2) && digits.iter().all(u8::is_ascii_hexdigit);
-    is_whole.then(|| digits.chunks(2).map(pair).collect())?
-}
-
 /// Returns the first half of the SHA-256 hash as hexadecimal text.
 pub fn hash(bytes: &[u8]) -> String {
-    let start = Sha256::digest(bytes).first_chunk().copied().unwrap_or_default();
-    format!("{:032x}", u128::from_be_bytes(start))
+    hex::encode(&Sha256::digest(bytes)[..16])
 }

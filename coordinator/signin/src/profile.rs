@@ -27,7 +27,7 @@ pub struct Profile {
 /// e-mail address is not a safe ID, because a provider can reassign it to another person.
 pub fn person_id(issuer: &str, subject: &str) -> String {
     let hash = digest(&SHA256, format!("{issuer}\n{subject}").as_bytes());
-    tenon_trust::hex(&hash.as_ref()[..16])
+    hex::encode(&hash.as_ref()[..16])
 }
 
 /// Adds the claims of the userinfo endpoint to those of an ID token, which take precedence.

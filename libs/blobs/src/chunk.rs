@@ -51,7 +51,7 @@ impl ChunkId {
 
 impl fmt::Display for ChunkId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        f.write_str(&hex::encode(self.0))
     }
 }
 
@@ -70,16 +70,7 @@ impl FromStr for ChunkId {
     type Err = InvalidId;
 
     fn from_str(text: &str) -> std::result::Result<ChunkId, InvalidId> {
-        let digits = text.as_bytes();
-        if digits.len() != 64 {
-            return Err(InvalidId);
-        }
-        let mut id = [0; 32];
-        for (byte, pair) in id.iter_mut().zip(digits.as_chunks::<2>().0) {
-            let digit = |digit: u8| char::from(digit).to_digit(16).ok_or(InvalidId);
-            *byte = (digit(pair[0])? * 16 + digit(pair[1])?) as u8;
-        }
-        Ok(ChunkId(id))
+        hex::FromHex::from_hex(text).map(ChunkId).map_err(|_| InvalidId)
     }
 }
 

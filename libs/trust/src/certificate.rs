@@ -9,7 +9,6 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 
 use crate::Millis;
 use crate::error::{Error, Result};
-use crate::random;
 use crate::token::Fingerprint;
 
 /// DNS name in the certificate of every coordinator. Clients check this name instead of the
@@ -130,7 +129,7 @@ impl Certificate {
         Ok(Certificate {
             subject: subject
                 .ok_or_else(|| wrong("it does not belong to a coordinator or agent"))?,
-            serial: random::hex(parsed.raw_serial()),
+            serial: hex::encode(parsed.raw_serial()),
             since: validity.not_before.timestamp().saturating_mul(1000),
             until: validity.not_after.timestamp().saturating_mul(1000),
         })

@@ -43,7 +43,6 @@ pub use pools::{
 };
 pub use public::PublicCertificate;
 pub use random::bytes as random_bytes;
-pub use random::hex;
 pub use reset::AdminReset;
 pub use role::{Grant, Role, UnknownRole};
 pub use state::{

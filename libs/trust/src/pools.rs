@@ -10,9 +10,9 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
+use crate::Millis;
 use crate::state::{Change, ChangeError, Trust};
 use crate::token::{SecretHash, Token};
-use crate::{Millis, random};
 
 /// The label that contains the name of an agent's pool.
 pub const POOL_LABEL: &str = "tenon.dev/pool";
@@ -29,7 +29,7 @@ const EXPIRED_TOKEN_RETENTION_MS: Millis = 7 * 24 * 3_600_000;
 
 /// Returns whether a certificate with this serial number was issued to a pool agent.
 pub fn is_pool_serial(serial: &str) -> bool {
-    serial.len() == POOL_SERIAL_DIGITS && serial.starts_with(&random::hex(POOL_SERIAL_PREFIX))
+    serial.len() == POOL_SERIAL_DIGITS && serial.starts_with(&hex::encode(POOL_SERIAL_PREFIX))
 }
 
 /// Parses an IP address or a network in CIDR notation, such as `10.0.0.0/8`.

@@ -29,7 +29,7 @@ impl Fingerprint {
 
 impl fmt::Display for Fingerprint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&random::hex(&self.0))
+        f.write_str(&hex::encode(self.0))
     }
 }
 
@@ -74,7 +74,7 @@ impl Secret {
     /// Returns the SHA-256 hash of the secret in hexadecimal. The cluster stores this hash instead
     /// of the secret.
     pub fn hash(&self) -> String {
-        random::hex(&Sha256::digest(self.0))
+        hex::encode(Sha256::digest(self.0))
     }
 }
 
@@ -102,7 +102,7 @@ impl Token {
     /// Creates a token with a random ID and secret, for the cluster with this certificate
     /// authority.
     pub fn random(kind: TokenKind, authority: Fingerprint) -> Result<Token> {
-        let id = random::hex(&random::bytes::<6>()?);
+        let id = hex::encode(random::bytes::<6>()?);
         Ok(Token { kind, id, secret: Secret(random::bytes()?), authority })
     }
 
@@ -116,7 +116,7 @@ impl Token {
     /// Returns the complete token as text, including the secret. The cluster shows this text only
     /// once and never stores it.
     pub fn reveal(&self) -> String {
-        let (prefix, secret) = (self.kind.prefix(), random::hex(&self.secret.0));
+        let (prefix, secret) = (self.kind.prefix(), hex::encode(self.secret.0));
         format!("{prefix}_{}_{secret}_{}", self.id, self.authority)
     }
 }

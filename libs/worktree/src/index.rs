@@ -75,7 +75,7 @@ pub fn parse_index(index: &[u8], id_bytes: usize, budget: &mut Budget) -> Option
         let (content, after) = after.split_at_checked(number(&header[4..])? as usize)?;
         if header.starts_with(b"link") {
             let id = content.get(..id_bytes)?;
-            let digits: String = id.iter().map(|byte| format!("{byte:02x}")).collect();
+            let digits = hex::encode(id);
             shared_file = id.iter().any(|byte| *byte != 0).then(|| format!("sharedindex.{digits}"));
         }
         rest = after;

@@ -134,7 +134,7 @@ impl SpanForwarder {
     ) -> io::Result<SpanServers> {
         let random: [u8; 16] = tenon_trust::random_bytes().map_err(io::Error::other)?;
         let settings =
-            Settings { token: tenon_trust::hex(&random), traceparents: task.traceparents.clone() };
+            Settings { token: hex::encode(random), traceparents: task.traceparents.clone() };
         let private = ConfinedDir::open(dir.private())?;
         private.write(SETTINGS_FILE, &serde_json::to_vec(&settings)?, 0o600)?;
         self.listen((id, dir), &settings, plan, masker)

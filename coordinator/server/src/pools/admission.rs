@@ -41,7 +41,7 @@ impl Api {
         let join = PoolJoin {
             token: token.id.clone(),
             agent: request.agent.clone(),
-            request: tenon_trust::hex(&Sha256::digest(signing_request)),
+            request: hex::encode(Sha256::digest(signing_request)),
             serial: certificate.serial,
             until: certificate.until,
         };

@@ -51,7 +51,7 @@ impl StoredBadge {
         let hash = Sha256::digest(identity.map_err(Fault::internal)?);
         let token = tenon_trust::random_bytes::<TOKEN_BYTES>().map_err(Fault::internal)?;
         Ok(StoredBadge {
-            id: tenon_trust::hex(&hash[..ID_BYTES]),
+            id: hex::encode(&hash[..ID_BYTES]),
             pipeline,
             token: URL_SAFE_NO_PAD.encode(token),
             created_by,

@@ -53,14 +53,14 @@ impl PackName {
 
     /// Parses the text form of a name.
     pub fn parse(text: &str) -> Option<PackName> {
-        let name = PackName(u128::from_str_radix(text, 16).ok()?.to_be_bytes());
+        let name = PackName(hex::FromHex::from_hex(text).ok()?);
         (name.to_string() == text).then_some(name)
     }
 }
 
 impl fmt::Display for PackName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:032x}", u128::from_be_bytes(self.0))
+        f.write_str(&hex::encode(self.0))
     }
 }
 
