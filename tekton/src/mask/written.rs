@@ -5,6 +5,7 @@ use std::borrow::Cow;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE_NO_PAD};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 
 use super::match_scope::{MIN_LENGTH, MIN_LENGTH_ANYWHERE, MatchScope};
 
@@ -12,6 +13,9 @@ use super::match_scope::{MIN_LENGTH, MIN_LENGTH_ANYWHERE, MatchScope};
 const BASE64_LINE_LENGTHS: [usize; 2] = [76, 64];
 /// Maximum length in bytes of a secret text whose URL-encoded form is masked too.
 const MAX_URL_TEXT_LENGTH: usize = 4 << 10;
+/// The characters that programs escape in a part of a URL.
+const URL_ESCAPED: &AsciiSet =
+    &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
 /// Calls `add` with each form in which programs write a secret text, such as base64 or JSON.
 pub fn forms(text: &[u8], scope: MatchScope, add: &mut dyn FnMut(Vec<u8>)) {
@@ -26,9 +30,10 @@ pub fn forms(text: &[u8], scope: MatchScope, add: &mut dyn FnMut(Vec<u8>)) {
         base64_inside(text, add);
     }
     if text.len() <= MAX_URL_TEXT_LENGTH {
-        add(url_escape(text, b"0123456789ABCDEF", false));
-        add(url_escape(text, b"0123456789abcdef", false));
-        add(url_escape(text, b"0123456789ABCDEF", true));
+        let escaped = percent_encode(text, URL_ESCAPED).to_string();
+        add(escaped.as_bytes().to_vec());
+        add(lower_case_escapes(&escaped));
+        add(escaped.replace("%20", "+").into_bytes());
     }
     if let Ok(text) = std::str::from_utf8(text) {
         let json = serde_json::Value::from(text).to_string();
@@ -100,21 +105,30 @@ pub fn base64_wrapped(text: &[u8], add: &mut dyn FnMut(Vec<u8>)) {
 
 /// Returns a text as Python's `urllib.parse.quote` writes it, which does not escape `/`.
 pub fn url_path(text: &[u8]) -> Vec<u8> {
-    let escape = |part: &[u8]| url_escape(part, b"0123456789ABCDEF", false);
-    text.split(|byte| *byte == b'/').map(escape).collect::<Vec<_>>().join(&b'/')
+    const PATH_ESCAPED: &AsciiSet = &URL_ESCAPED.remove(b'/');
+    percent_encode(text, PATH_ESCAPED).to_string().into_bytes()
 }
 
-fn url_escape(text: &[u8], digits: &[u8; 16], plus_for_space: bool) -> Vec<u8> {
-    let mut escaped = Vec::with_capacity(text.len());
-    for &byte in text {
-        if byte.is_ascii_alphanumeric() || b"-_.~".contains(&byte) {
-            escaped.push(byte);
-        } else if byte == b' ' && plus_for_space {
-            escaped.push(b'+');
-        } else {
-            let (high, low) = (usize::from(byte >> 4), usize::from(byte & 15));
-            escaped.extend([b'%', digits[high], digits[low]]);
-        }
+/// Converts the two digits of each escape in a percent-encoded text to lower case.
+fn lower_case_escapes(escaped: &str) -> Vec<u8> {
+    let mut bytes = escaped.as_bytes().to_vec();
+    for (at, _) in escaped.match_indices('%') {
+        bytes[at + 1..at + 3].make_ascii_lowercase();
     }
-    escaped
+    bytes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn url_forms_differ_only_in_their_escapes() {
+        let (text, mut found) = ("Aä/B %20~".as_bytes(), Vec::new());
+        forms(text, MatchScope::Anywhere, &mut |form| found.push(form));
+        for form in ["A%C3%A4%2FB%20%2520~", "A%c3%a4%2fB%20%2520~", "A%C3%A4%2FB+%2520~"] {
+            assert!(found.contains(&form.as_bytes().to_vec()), "{form}");
+        }
+        assert_eq!(url_path(text), b"A%C3%A4/B%20%2520~");
+    }
 }

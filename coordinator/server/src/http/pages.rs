@@ -4,6 +4,7 @@
 use axum::body::Body;
 use axum::http::header::{self, HeaderValue};
 use axum::response::Response;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use tenon_fault::{Fault, Result};
 use tenon_proto::control::v1::WhoAmIResponse;
 use tenon_service::{blocking, with_permit, with_thread};
@@ -120,10 +121,6 @@ pub fn attachment(file: &str, body: Body) -> Result<Response> {
 /// Percent-encodes a file name for a response header. Only ASCII letters, digits, `-`, `.` and `_`
 /// stay unchanged.
 pub fn percent_encode(name: &str) -> String {
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
-    let encode = |byte: u8| match is_plain(byte) {
-        true => char::from(byte).to_string(),
-        false => format!("%{byte:02X}"),
-    };
-    name.bytes().map(encode).collect()
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
+    utf8_percent_encode(name, ESCAPED).to_string()
 }
