@@ -5,7 +5,15 @@
 
 use std::collections::BTreeMap;
 
+use base64::Engine as _;
+use base64::alphabet::STANDARD;
+use base64::engine::general_purpose::{GeneralPurpose, PAD};
+
 use crate::k8s::Secret;
+
+/// Like Go's decoder, this one ignores the unused bits of the last character.
+const BASE64: GeneralPurpose =
+    GeneralPurpose::new(&STANDARD, PAD.with_decode_allow_trailing_bits(true));
 
 /// The error for a Secret that contains invalid base64 in `data`. It never contains the value.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,40 +59,18 @@ pub fn values(secret: &Secret) -> Result<BTreeMap<String, Vec<u8>>, InvalidBase6
 /// Decodes a base64 text with padding. Line breaks are ignored, as in Kubernetes. If the text is
 /// invalid, the error is the byte offset of the first invalid character.
 pub fn decode_base64(text: &str) -> Result<Vec<u8>, usize> {
-    let mut decoded = Vec::with_capacity(text.len() / 4 * 3);
-    let mut quantum = 0u32;
-    let mut digits = 0;
-    let mut padding = 0;
-    for (at, byte) in text.bytes().enumerate() {
-        let value = match byte {
-            b'\r' | b'\n' => continue,
-            b'=' if digits >= 2 && digits + padding < 4 => {
-                padding += 1;
-                continue;
-            }
-            _ if padding > 0 => return Err(at),
-            b'A'..=b'Z' => byte - b'A',
-            b'a'..=b'z' => byte - b'a' + 26,
-            b'0'..=b'9' => byte - b'0' + 52,
-            b'+' => 62,
-            b'/' => 63,
-            _ => return Err(at),
-        };
-        quantum = quantum << 6 | u32::from(value);
-        digits += 1;
-        if digits == 4 {
-            decoded.extend_from_slice(&quantum.to_be_bytes()[1..]);
-            quantum = 0;
-            digits = 0;
-        }
-    }
-    match (digits, padding) {
-        (0, 0) => {}
-        (2, 2) => decoded.push((quantum >> 4) as u8),
-        (3, 1) => decoded.extend_from_slice(&((quantum >> 2) as u16).to_be_bytes()),
-        _ => return Err(text.len()),
-    }
-    Ok(decoded)
+    BASE64.decode(text.replace(['\r', '\n'], "")).map_err(|_| find_invalid_offset(text))
+}
+
+/// Returns the offset that Kubernetes reports for an invalid base64 text: that of the first
+/// character which is neither a digit nor the padding of the digits. The errors of the crate
+/// `base64` can point to other characters.
+fn find_invalid_offset(text: &str) -> usize {
+    let symbols = || text.char_indices().filter(|(_, c)| !matches!(c, '\r' | '\n'));
+    let digits = symbols().take_while(|(_, c)| STANDARD.as_str().contains(*c)).count();
+    let max_padding = if digits % 4 >= 2 { 4 - digits % 4 } else { 0 };
+    let padding = symbols().skip(digits).take(max_padding).take_while(|(_, c)| *c == '=').count();
+    symbols().nth(digits + padding).map_or(text.len(), |(at, _)| at)
 }
 
 #[cfg(test)]
@@ -112,6 +98,10 @@ mod tests {
             ("Zm8=", Ok(b"fo")),
             ("Zm9v", Ok(b"foo")),
             ("Zm\n9v\r\n", Ok(b"foo")),
+            ("Zh=\n=", Ok(b"f")),
+            ("Zm\n9v Zg==", Err(5)),
+            ("a b!?", Err(1)),
+            ("Zg=a", Err(3)),
             ("Zg=", Err(3)),
             ("Zg", Err(2)),
             ("Z", Err(1)),
