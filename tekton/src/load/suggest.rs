@@ -1,5 +1,7 @@
 //! Suggests the name that a user probably meant.
 
+use strsim::osa_distance;
+
 /// Maximum number of pairs of characters that are compared for one word.
 const MAX_COMPARISONS: usize = 100_000;
 /// Maximum number of known names that are compared with a misspelled name. Without this limit, a
@@ -7,7 +9,7 @@ const MAX_COMPARISONS: usize = 100_000;
 const MAX_CANDIDATES: usize = 500;
 
 /// Returns the known name that is most similar to a misspelled `word`, or `None` if all of them are
-/// too different.
+/// too different. An edit inserts, deletes or replaces a character, or swaps two adjacent ones.
 pub fn nearest<'a>(word: &str, candidates: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     // Long words are not compared, which limits the cost.
     if word.is_empty() || word.len() > 64 {
@@ -20,31 +22,10 @@ pub fn nearest<'a>(word: &str, candidates: impl Iterator<Item = &'a str>) -> Opt
         .take(MAX_CANDIDATES)
         .filter(|candidate| candidate.len().abs_diff(word.len()) <= 4 * allowed)
         .take(MAX_COMPARISONS / word.len().pow(2))
-        .map(|candidate| (distance(&word, &candidate.to_lowercase()), candidate))
+        .map(|candidate| (osa_distance(&word, &candidate.to_lowercase()), candidate))
         .filter(|(distance, _)| *distance <= allowed)
         .min_by_key(|(distance, _)| *distance)
         .map(|(_, candidate)| candidate)
-}
-
-/// Returns the edit distance between two words. An edit inserts, deletes or replaces a character,
-/// or swaps two adjacent characters.
-pub(super) fn distance(a: &str, b: &str) -> usize {
-    let a: Vec<char> = a.chars().collect();
-    let b: Vec<char> = b.chars().collect();
-    let mut before: Vec<usize> = Vec::new();
-    let mut above: Vec<usize> = (0..=b.len()).collect();
-    for (i, x) in a.iter().enumerate() {
-        let mut row = vec![i + 1];
-        for (j, y) in b.iter().enumerate() {
-            let mut least = (above[j] + usize::from(x != y)).min(above[j + 1] + 1).min(row[j] + 1);
-            if i > 0 && j > 0 && *x == b[j - 1] && a[i - 1] == *y {
-                least = least.min(before[j - 1] + 1);
-            }
-            row.push(least);
-        }
-        before = std::mem::replace(&mut above, row);
-    }
-    above[b.len()]
 }
 
 #[cfg(test)]

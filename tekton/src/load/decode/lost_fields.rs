@@ -3,7 +3,7 @@
 
 use crate::k8s::kubernetes_field_name;
 use crate::load::node::Node;
-use crate::load::{field_hints, suggest, v1beta1};
+use crate::load::{field_hints, v1beta1};
 
 /// The fields that determine what is executed. In the wrong place, they are errors.
 const DECISIVE_FIELDS: [&str; 32] = [
@@ -88,7 +88,7 @@ impl UnknownField<'_> {
         let known = self.fields.iter().map(|field| kubernetes_field_name(field));
         known.filter(|field| *field != self.key).any(|field| {
             field.len().abs_diff(word.len()) <= edits
-                && suggest::distance(&word, &field.to_lowercase()) <= edits
+                && strsim::osa_distance(&word, &field.to_lowercase()) <= edits
         })
     }
 
