@@ -3,6 +3,7 @@
 
 use std::borrow::Cow;
 
+use textwrap::{Options, WordSplitter};
 use unicode_width::UnicodeWidthStr;
 
 use super::escape::{RESET, escape_controls, is_terminal_control};
@@ -44,21 +45,14 @@ pub fn pad(text: &str, columns: usize) -> String {
 }
 
 /// Wraps a text into lines of at most `columns` columns. A longer word is not split and gets its
-/// own line.
+/// own line. Consecutive white space becomes a single space.
 pub fn wrap(text: &str, columns: usize) -> Vec<String> {
+    let options =
+        Options::new(columns).break_words(false).word_splitter(WordSplitter::NoHyphenation);
     let mut lines = Vec::new();
-    for part in text.lines() {
-        let mut line = String::new();
-        for word in part.split_whitespace() {
-            if !line.is_empty() && line.width() + 1 + word.width() > columns {
-                lines.push(std::mem::take(&mut line));
-            }
-            if !line.is_empty() {
-                line.push(' ');
-            }
-            line.push_str(word);
-        }
-        lines.push(line);
+    for line in text.lines() {
+        let words: Vec<&str> = line.split_whitespace().collect();
+        lines.extend(textwrap::wrap(&words.join(" "), &options).into_iter().map(Cow::into_owned));
     }
     lines
 }
@@ -169,6 +163,7 @@ mod tests {
     fn text_is_wrapped_at_width() {
         assert_eq!(wrap("no agent has\nroom", 8), ["no agent", "has", "room"]);
         assert_eq!(wrap("a http://long:7070 b", 6), ["a", "http://long:7070", "b"]);
+        assert_eq!(wrap(" use\t --dry-run\n\n日本 語", 6), ["use", "--dry-run", "", "日本", "語"]);
         assert!(wrap("", 5).is_empty());
     }
 
