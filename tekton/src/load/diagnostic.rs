@@ -90,11 +90,11 @@ impl Diagnostic {
     }
 
     /// Creates the error for a file whose bytes are not valid in its encoding, such as UTF-8.
-    pub(super) fn invalid_encoding(source: Source, span: Span, encoding: &str) -> Self {
+    pub(super) fn invalid_encoding(source: Source, span: Span, message: String) -> Self {
         Diagnostic {
             code: codes::YAML_UTF_8,
             severity: Severity::Error,
-            message: format!("the text is not valid {encoding} from this position"),
+            message,
             path: String::new(),
             details: String::new(),
             source: Arc::new(source),

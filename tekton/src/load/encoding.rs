@@ -1,128 +1,80 @@
-//! Decodes files in UTF-8, UTF-16 and UTF-32. The first bytes determine the encoding, as defined in
-//! the YAML specification.
+//! Decodes files in UTF-8, or in UTF-16 with a byte order mark.
 
-use std::char::{REPLACEMENT_CHARACTER, decode_utf16};
+use std::char::REPLACEMENT_CHARACTER;
+
+use encoding_rs::UTF_8;
 
 use super::likely_cause::place;
 use super::{Diagnostic, Source};
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Encoding {
-    Utf8,
-    Utf16 { little: bool },
-    Utf32 { little: bool },
-}
-
-impl Encoding {
-    /// Detects the text encoding of a file from its byte order mark, or from zero bytes around the
-    /// first character.
-    fn detect(bytes: &[u8]) -> Encoding {
-        match bytes {
-            [0, 0, 0xfe, 0xff, ..] | [0, 0, 0, 1..=255, ..] => Encoding::Utf32 { little: false },
-            [0xff, 0xfe, 0, 0, ..] | [1..=255, 0, 0, 0, ..] => Encoding::Utf32 { little: true },
-            [0xfe, 0xff, ..] | [0, 1..=255, ..] => Encoding::Utf16 { little: false },
-            [0xff, 0xfe, ..] | [1..=255, 0, ..] => Encoding::Utf16 { little: true },
-            _ => Encoding::Utf8,
-        }
-    }
-}
-
 impl Source {
-    /// Decodes the content of a YAML file in UTF-8, UTF-16 or UTF-32. The error contains the
+    /// Decodes the content of a YAML file, and removes its byte order mark. The error contains the
     /// position of the first invalid character.
     pub fn from_bytes(name: impl Into<String>, bytes: &[u8]) -> Result<Source, Box<Diagnostic>> {
-        let encoding = Encoding::detect(bytes);
-        let (text, error_offset) = match encoding {
-            Encoding::Utf8 => match std::str::from_utf8(bytes) {
-                Ok(text) => (text.to_owned(), None),
-                Err(error) => {
-                    (String::from_utf8_lossy(bytes).into_owned(), Some(error.valid_up_to()))
-                }
-            },
-            Encoding::Utf16 { little } => {
-                let units = bytes.chunks(2).map(|pair| match *pair {
-                    [a, b] if little => u16::from_le_bytes([a, b]),
-                    [a, b] => u16::from_be_bytes([a, b]),
-                    // A single byte at the end becomes an invalid surrogate, so that truncated
-                    // files are rejected.
-                    _ => 0xd800,
-                });
-                collect(decode_utf16(units).map(Result::ok))
-            }
-            Encoding::Utf32 { little } => collect(bytes.chunks(4).map(|four| {
-                let four = <[u8; 4]>::try_from(four).ok()?;
-                let code = if little { u32::from_le_bytes(four) } else { u32::from_be_bytes(four) };
-                char::from_u32(code)
-            })),
+        let (text, encoding, is_malformed) = UTF_8.decode(bytes);
+        let source = Source { name: name.into(), text: text.as_ref().into() };
+        // YAML forbids the null character. It results from decoding UTF-32, or UTF-16 without a
+        // byte order mark.
+        let is_invalid = |c| c == '\0' || is_malformed && c == REPLACEMENT_CHARACTER;
+        let Some(at) = text.find(is_invalid) else { return Ok(source) };
+        let message = if text[at..].starts_with('\0') {
+            "the text contains a null character; the file may be in UTF-32, or in UTF-16 without a byte order mark".to_owned()
+        } else {
+            format!("the text is not valid {} from this position", encoding.name())
         };
-        let source = Source { name: name.into(), text: text.into() };
-        match error_offset {
-            None => Ok(source),
-            Some(at) => {
-                let name = match encoding {
-                    Encoding::Utf8 => "UTF-8",
-                    Encoding::Utf16 { .. } => "UTF-16",
-                    Encoding::Utf32 { .. } => "UTF-32",
-                };
-                let span = place(&source.text, at, 0);
-                Err(Box::new(Diagnostic::invalid_encoding(source, span, name)))
-            }
-        }
+        Err(Box::new(Diagnostic::invalid_encoding(source, place(&text, at, 0), message)))
     }
-}
-
-/// Collects decoded characters into a string. Also returns the offset of an invalid character
-/// (`None`), if there is one.
-fn collect(chars: impl Iterator<Item = Option<char>>) -> (String, Option<usize>) {
-    let mut text = String::new();
-    let mut error_offset = None;
-    for c in chars {
-        if c.is_none() {
-            error_offset.get_or_insert(text.len());
-        }
-        text.push(c.unwrap_or(REPLACEMENT_CHARACTER));
-    }
-    (text, error_offset)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    const TEXT: &str = "a: é😀\u{fffd}\n";
+
+    fn utf_16(text: &str, to_bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
+        text.encode_utf16().flat_map(to_bytes).collect()
+    }
+
     #[test]
-    fn all_encodings_of_yaml_are_decoded() {
-        let text = "a: é😀\n";
-        let utf16: Vec<u16> = text.encode_utf16().collect();
-        let wide = |little: bool| -> Vec<u8> {
-            let bytes = |unit: &u16| if little { unit.to_le_bytes() } else { unit.to_be_bytes() };
-            utf16.iter().flat_map(bytes).collect()
-        };
-        let wider = |little: bool| -> Vec<u8> {
-            let bytes =
-                |c| if little { u32::from(c).to_le_bytes() } else { u32::from(c).to_be_bytes() };
-            text.chars().flat_map(bytes).collect()
-        };
-        for (mark, bytes) in [
-            (&b""[..], text.as_bytes().to_vec()),
-            (b"\xef\xbb\xbf", text.as_bytes().to_vec()),
-            (b"\xff\xfe", wide(true)),
-            (b"\xfe\xff", wide(false)),
-            (b"\xff\xfe\0\0", wider(true)),
-            (b"\0\0\xfe\xff", wider(false)),
+    fn the_byte_order_mark_selects_the_encoding() {
+        let marked = format!("\u{feff}{TEXT}");
+        for bytes in [
+            TEXT.as_bytes().to_vec(),
+            marked.as_bytes().to_vec(),
+            utf_16(&marked, u16::to_le_bytes),
+            utf_16(&marked, u16::to_be_bytes),
         ] {
-            for mark in [mark, b""] {
-                let source = Source::from_bytes("a.yaml", &[mark, &bytes].concat()).unwrap();
-                assert_eq!(source.text.trim_start_matches('\u{feff}'), text);
-            }
+            assert_eq!(&*Source::from_bytes("a.yaml", &bytes).unwrap().text, TEXT);
         }
         assert_eq!(&*Source::from_bytes("a.yaml", b"").unwrap().text, "");
         assert_eq!(&*Source::from_bytes("a.yaml", b"a").unwrap().text, "a");
     }
 
     #[test]
+    fn other_encodings_are_rejected() {
+        let utf_32 = |to_bytes: fn(u32) -> [u8; 4]| -> Vec<u8> {
+            "\u{feff}a: b\n".chars().map(u32::from).flat_map(to_bytes).collect()
+        };
+        for bytes in [
+            utf_16("a: b\n", u16::to_le_bytes),
+            utf_16(TEXT, u16::to_be_bytes),
+            utf_32(u32::to_le_bytes),
+            utf_32(u32::to_be_bytes),
+        ] {
+            let shown = Source::from_bytes("a.yaml", &bytes).unwrap_err().render(false);
+            assert!(
+                shown.contains("UTF-32") && shown.contains("save the file as UTF-8"),
+                "{shown}"
+            );
+            assert!(!shown.contains('\0'), "{shown:?}");
+        }
+    }
+
+    #[test]
     fn truncated_files_are_rejected() {
-        let error_offset = Source::from_bytes("a.yaml", b"\xff\xfea\0\n\0b\0c").unwrap_err();
-        assert_eq!((error_offset.span.line, error_offset.span.column), (2, 2));
-        assert!(error_offset.message.contains("UTF-16"), "{}", error_offset.message);
+        let error = Source::from_bytes("a.yaml", b"\xff\xfea\0\n\0b\0c").unwrap_err();
+        assert_eq!((error.span.line, error.span.column), (2, 2));
+        assert!(error.message.contains("UTF-16"), "{}", error.message);
     }
 }

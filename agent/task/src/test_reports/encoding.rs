@@ -1,65 +1,51 @@
-//! Decodes test reports. XML files can declare their encoding.
+//! Decodes test reports in UTF-8, or in UTF-16 with a byte order mark.
 
-use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
+use std::borrow::Cow;
 
-/// The number of bytes at the beginning of a test report in which an XML declaration is searched.
-const MAX_DECLARATION_BYTES: usize = 200;
+use encoding_rs::UTF_8;
 
-/// Converts a test report to text. The encoding follows from the byte order mark or the XML
-/// declaration, and is UTF-8 without them.
-pub fn decode(bytes: &[u8]) -> String {
-    let encoding = match bytes {
-        [b'<', 0, ..] => UTF_16LE,
-        [0, b'<', ..] => UTF_16BE,
-        _ => declared_encoding(bytes).unwrap_or(UTF_8),
+/// Converts a test report to text, and returns a warning if the text is invalid. Invalid bytes are
+/// replaced and not rejected, because reports include the output of tests, which can be binary.
+pub fn decode(bytes: &[u8]) -> (Cow<'_, str>, Option<String>) {
+    let (text, encoding, is_malformed) = UTF_8.decode(bytes);
+    let defect = if text.contains('\0') {
+        Some("it contains null characters, like UTF-16 without a byte order mark".to_owned())
+    } else {
+        is_malformed.then(|| format!("bytes that are not valid {} were replaced", encoding.name()))
     };
-    // A byte order mark takes precedence.
-    encoding.decode(bytes).0.into_owned()
-}
-
-/// Returns the encoding in an XML declaration such as `<?xml version="1.0" encoding="ISO-8859-1"?>`.
-fn declared_encoding(bytes: &[u8]) -> Option<&'static Encoding> {
-    let start = &bytes[..bytes.len().min(MAX_DECLARATION_BYTES)];
-    let start = String::from_utf8_lossy(start);
-    let (declaration, _) = start.trim_start().strip_prefix("<?xml")?.split_once("?>")?;
-    let (_, value) = declaration.split_once("encoding")?;
-    let value = value.trim_start().strip_prefix('=')?.trim_start();
-    let label = value.split(['"', '\'']).nth(1)?;
-    // The declaration itself is in ASCII, so the file cannot be in UTF-16.
-    Encoding::for_label(label.as_bytes()).filter(|encoding| encoding.is_ascii_compatible())
+    (text, defect.map(|defect| format!("{defect}; let the tests write UTF-8")))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn utf_16(text: &str, to_bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
+        text.encode_utf16().flat_map(to_bytes).collect()
+    }
+
     #[test]
-    fn reports_are_decoded_as_they_declare() {
-        let report =
-            |encoding: &str| format!("<?xml version='1.0' encoding='{encoding}'?><a>é</a>");
-        let latin = |encoding| -> Vec<u8> {
-            report(encoding).chars().map(|c| u8::try_from(u32::from(c)).unwrap()).collect()
-        };
-        let wide = |text: &str, bytes: fn(u16) -> [u8; 2]| -> Vec<u8> {
-            text.encode_utf16().flat_map(bytes).collect()
-        };
-        let utf_16 = report("UTF-16");
+    fn the_byte_order_mark_selects_the_encoding() {
+        // Some tools declare UTF-16, but write UTF-8.
+        let report = "<?xml version='1.0' encoding='UTF-16'?><a>é</a>";
+        let marked = format!("\u{feff}{report}");
         for bytes in [
-            report("UTF-8").into_bytes(),
-            report("unknown").into_bytes(),
-            // Some tools declare UTF-16, but write UTF-8.
-            utf_16.clone().into_bytes(),
-            "\u{feff}<a>é</a>".to_owned().into_bytes(),
-            "1..1\nok 1 é\n".to_owned().into_bytes(),
-            latin("ISO-8859-1"),
-            latin("windows-1252"),
-            wide(&utf_16, u16::to_le_bytes),
-            wide(&utf_16, u16::to_be_bytes),
-            wide(&format!("\u{feff}{utf_16}"), u16::to_le_bytes),
+            report.as_bytes().to_vec(),
+            marked.as_bytes().to_vec(),
+            utf_16(&marked, u16::to_le_bytes),
+            utf_16(&marked, u16::to_be_bytes),
         ] {
-            let text = decode(&bytes);
-            assert!(text.contains('é') && !text.contains('\u{feff}'), "{text}");
+            assert_eq!(decode(&bytes), (report.into(), None));
         }
-        assert_eq!(decode(b""), "");
+        assert_eq!(decode(b""), ("".into(), None));
+    }
+
+    #[test]
+    fn other_encodings_cause_a_warning() {
+        let (text, warning) = decode(b"<?xml version='1.0' encoding='ISO-8859-1'?><a>\xe9</a>");
+        assert!(text.ends_with("<a>\u{fffd}</a>"), "{text}");
+        assert!(warning.unwrap().contains("not valid UTF-8"));
+        let warning = decode(&utf_16("<a/>", u16::to_le_bytes)).1;
+        assert!(warning.unwrap().contains("UTF-16 without a byte order mark"));
     }
 }

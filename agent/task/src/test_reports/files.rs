@@ -11,7 +11,6 @@ use std::time::SystemTime;
 use tenon_blobs::SearchCost;
 use tenon_confined::{Entry, Visit, Visitor, WalkEntry, WalkLimits};
 
-use super::encoding::decode;
 use super::pattern::Pattern;
 use super::start_time::StartTime;
 use crate::task_files::WritableMounts;
@@ -62,11 +61,11 @@ impl TaskFiles {
         FoundReports { paths: search.paths, warnings: search.warnings, error }
     }
 
-    /// Returns the text of a test report, or an error message if the file cannot be read.
-    pub fn read_report(&self, path: &str) -> Result<String, String> {
+    /// Returns the content of a test report, or an error message if the file cannot be read.
+    pub fn read_report(&self, path: &str) -> Result<Vec<u8>, String> {
         let (mount, rest) = self.mounts.find(path).ok_or("it is not in a volume")?;
         match mount.open_directory().and_then(|mount| mount.read(rest, MAX_REPORT_BYTES)) {
-            Ok(bytes) => Ok(decode(&bytes)),
+            Ok(bytes) => Ok(bytes),
             Err(error) if error.kind() == ErrorKind::FileTooLarge => {
                 Err(format!("it is larger than {} MiB", MAX_REPORT_BYTES >> 20))
             }

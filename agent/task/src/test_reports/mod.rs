@@ -43,7 +43,6 @@ const MAX_TEXT_LENGTH: usize = 500;
 
 /// Parses a test report in JUnit or TAP format.
 pub fn parse(text: &str) -> Result<TestResults, ReportError> {
-    let text = text.trim_start_matches('\u{feff}');
     if text.trim_start().starts_with('<') { junit::parse(text) } else { tap::parse(text) }
 }
 
@@ -149,7 +148,11 @@ fn read_reports(patterns: &str, files: &TaskFiles, masker: Masker) -> Tested {
             break;
         }
         match files.read_report(&path) {
-            Ok(text) => {
+            Ok(bytes) => {
+                let (text, warning) = decode(&bytes);
+                if let Some(warning) = warning {
+                    summary.warn(&format!("test report {path}: {warning}"));
+                }
                 total_bytes += text.len();
                 summary.add_report(&path, &text);
             }
@@ -161,7 +164,7 @@ fn read_reports(patterns: &str, files: &TaskFiles, masker: Masker) -> Tested {
 
 /// Returns whether a file has the name of a report, but ends before its first line or XML element does.
 fn ends_before_content(path: &str, text: &str) -> bool {
-    let text = text.trim_start_matches('\u{feff}').trim();
+    let text = text.trim();
     let declaration = text.split_once("?>").filter(|_| text.starts_with("<?"));
     let content = declaration.map_or(text, |(_, content)| content.trim_start());
     [".xml", ".tap"].iter().any(|extension| path.ends_with(extension))
