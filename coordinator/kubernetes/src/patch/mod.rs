@@ -4,7 +4,7 @@ mod operations;
 mod strategic;
 
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 use crate::apply::FieldChange;
 use crate::kinds::ResourceKind;
@@ -71,7 +71,7 @@ impl PatchFormat {
         match self {
             PatchFormat::Json => operations::apply(kind, name, &mut new, &patch)?,
             PatchFormat::Strategic => strategic::merge(&mut new, patch)?,
-            PatchFormat::Merge => merge(&mut new, patch),
+            PatchFormat::Merge => json_patch::merge(&mut new, &patch),
             PatchFormat::Apply => {
                 check_applied_object(name, &patch)?;
                 new = change.apply(&patch);
@@ -97,25 +97,6 @@ fn check_applied_object(name: &str, patch: &Value) -> Result<(), Status> {
             "{field}: Required value: must be set in an applied object"
         ))),
         None => Ok(()),
-    }
-}
-
-/// Applies a merge patch as defined in RFC 7386.
-fn merge(target: &mut Value, patch: Value) {
-    let Value::Object(patch) = patch else {
-        *target = patch;
-        return;
-    };
-    if !target.is_object() {
-        *target = Value::Object(Map::new());
-    }
-    let Some(fields) = target.as_object_mut() else { return };
-    for (key, value) in patch {
-        if value.is_null() {
-            fields.remove(&key);
-        } else {
-            merge(fields.entry(key).or_insert(Value::Null), value);
-        }
     }
 }
 

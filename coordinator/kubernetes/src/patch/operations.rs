@@ -1,8 +1,11 @@
-//! JSON Patch (RFC 6902) with one difference: `replace` also sets a field that does not exist yet.
-//! Tekton's tools rely on this.
+//! Applies a JSON Patch (RFC 6902) with the crate `json-patch`, and limits the work that it causes.
+//!
+//! As in Kubernetes, `replace` also sets a field that does not exist yet, and `test` treats a missing
+//! value as null. Tekton's tools rely on the former.
 
-use std::sync::LazyLock;
-
+use json_patch::jsonptr::Pointer;
+use json_patch::{AddOperation, CopyOperation, MoveOperation, PatchOperation, ReplaceOperation};
+use serde::Deserialize as _;
 use serde_json::Value;
 use tenon_tekton::budget::Budget;
 
@@ -45,33 +48,13 @@ pub fn apply(
                 format!("operation {index} of the JSON patch must have the fields op and path");
             return Err(Status::bad_request(message));
         };
-        let source = match verb {
-            "test" => Some(path),
-            "copy" | "move" => text("from"),
-            _ => None,
-        };
-        let result = match verb {
-            _ if kind.kind == "Secret" && source.is_some_and(secrets::covers_values) => {
-                Err("a patch cannot read the values of a Secret; set them with add or replace")
-            }
-            "add" => operation
-                .get("value")
-                .ok_or("the field value is missing")
-                .and_then(|value| add(object, path, value.clone())),
-            "replace" => operation
-                .get("value")
-                .ok_or("the field value is missing")
-                .and_then(|value| replace(object, path, value.clone())),
-            "remove" => remove(object, path).map(drop),
-            "test" => {
-                let is_same = object.pointer(path).unwrap_or(&Value::Null) == &operation["value"];
-                if is_same { Ok(()) } else { Err("the value is different") }
-            }
-            "copy" | "move" => {
-                transfer(object, verb, text("from").unwrap_or("?"), path, &mut copied)
-            }
-            _ => Err("unknown operation"),
-        };
+        let result = PatchOperation::deserialize(operation)
+            .map_err(|error| error.to_string())
+            .and_then(|operation| {
+                check_secret_access(kind, &operation)?;
+                check_limits(object, &operation, &mut copied)?;
+                apply_operation(object, &operation)
+            });
         if let Err(message) = result {
             let message = format!("operation {index} ({verb} {path:?}) failed: {message}");
             return Err(Status::patch_failed(kind, name, &message));
@@ -80,27 +63,95 @@ pub fn apply(
     Ok(())
 }
 
-type OperationResult<T = ()> = Result<T, &'static str>;
+/// The error describes why an operation has failed.
+type OperationResult = Result<(), String>;
 
-const PATH_NOT_FOUND: &str = "the path does not exist";
-static LIST_TOO_LONG: LazyLock<String> =
-    LazyLock::new(|| format!("the list exceeds the limit of {MAX_LIST_ITEMS} items"));
-
-/// Returns the list or object that contains the value at `path`, and the key of the value.
-fn parent<'a>(object: &'a mut Value, path: &str) -> OperationResult<(&'a mut Value, String)> {
-    let (parent, key) = path.rsplit_once('/').ok_or("the path must start with \"/\"")?;
-    let key = key.replace("~1", "/").replace("~0", "~");
-    let parent = object.pointer_mut(parent).ok_or(PATH_NOT_FOUND)?;
-    if parent.as_array().is_some_and(|items| items.len() > MAX_LIST_ITEMS) {
-        return Err(LIST_TOO_LONG.as_str());
+fn apply_operation(object: &mut Value, operation: &PatchOperation) -> OperationResult {
+    let standard = match operation.clone() {
+        PatchOperation::Replace(ReplaceOperation { path, value })
+            if find_parent(object, &path).is_some_and(Value::is_object) =>
+        {
+            PatchOperation::Add(AddOperation { path, value })
+        }
+        PatchOperation::Test(test)
+            if test.value.is_null() && object.pointer(test.path.as_str()).is_none() =>
+        {
+            return Ok(());
+        }
+        other => other,
+    };
+    // A failed patch is discarded, so there is no need to undo the operation.
+    json_patch::patch_unsafe(object, &[standard]).map_err(|error| error.kind.to_string())?;
+    match operation {
+        // The removal of the value can change the list to which the path refers.
+        PatchOperation::Move(MoveOperation { path, .. }) => check_list_length(object, path),
+        _ => Ok(()),
     }
-    Ok((parent, key))
+}
+
+/// Fails if an operation would reveal a value of a Secret.
+fn check_secret_access(kind: &ResourceKind, operation: &PatchOperation) -> OperationResult {
+    let source = match operation {
+        PatchOperation::Test(test) => &test.path,
+        PatchOperation::Copy(CopyOperation { from, .. })
+        | PatchOperation::Move(MoveOperation { from, .. }) => from,
+        PatchOperation::Add(_) | PatchOperation::Remove(_) | PatchOperation::Replace(_) => {
+            return Ok(());
+        }
+    };
+    if kind.kind == "Secret" && secrets::covers_values(source.as_str()) {
+        return Err(
+            "a patch cannot read the values of a Secret; set them with add or replace".to_owned()
+        );
+    }
+    Ok(())
+}
+
+/// Fails if an operation would exceed a limit. `copied` counts the bytes that the patch copies.
+fn check_limits(object: &Value, operation: &PatchOperation, copied: &mut usize) -> OperationResult {
+    let path = operation.path();
+    let value = match operation {
+        PatchOperation::Test(_) => return Ok(()),
+        PatchOperation::Remove(_) => return check_list_length(object, path),
+        PatchOperation::Replace(replace) => return check_depth(path, &replace.value),
+        PatchOperation::Add(add) => &add.value,
+        PatchOperation::Copy(CopyOperation { from, .. })
+        | PatchOperation::Move(MoveOperation { from, .. }) => {
+            let value = object.pointer(from.as_str()).ok_or("the path in `from` does not exist")?;
+            *copied =
+                copied.saturating_add(Budget::new().charge_reading(value).unwrap_or(usize::MAX));
+            if *copied > MAX_COPIED_BYTES {
+                return Err("the operations copy too much data".to_owned());
+            }
+            value
+        }
+    };
+    if let PatchOperation::Move(MoveOperation { from, .. }) = operation {
+        check_list_length(object, from)?;
+    }
+    check_list_length(object, path)?;
+    check_depth(path, value)
+}
+
+/// Returns the list or object that contains the value at `path`.
+fn find_parent<'a>(object: &'a Value, path: &Pointer) -> Option<&'a Value> {
+    object.pointer(path.parent()?.as_str())
+}
+
+/// Fails if `path` refers to an item of a list that is too long.
+fn check_list_length(object: &Value, path: &Pointer) -> OperationResult {
+    match find_parent(object, path) {
+        Some(Value::Array(items)) if items.len() > MAX_LIST_ITEMS => {
+            Err(format!("the list exceeds the limit of {MAX_LIST_ITEMS} items"))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Fails if the object would be nested too deeply with `value` at `path`.
-fn check_depth(path: &str, value: &Value) -> OperationResult {
-    let is_deep = path.matches('/').count() + depth(value) > MAX_DEPTH;
-    if is_deep { Err("the value would be nested too deeply") } else { Ok(()) }
+fn check_depth(path: &Pointer, value: &Value) -> OperationResult {
+    let is_deep = path.count() + depth(value) > MAX_DEPTH;
+    if is_deep { Err("the value would be nested too deeply".to_owned()) } else { Ok(()) }
 }
 
 fn depth(value: &Value) -> usize {
@@ -109,88 +160,6 @@ fn depth(value: &Value) -> usize {
         Value::Object(fields) => 1 + fields.values().map(depth).max().unwrap_or(0),
         _ => 0,
     }
-}
-
-fn add(object: &mut Value, path: &str, value: Value) -> OperationResult {
-    check_depth(path, &value)?;
-    if path.is_empty() {
-        *object = value;
-        return Ok(());
-    }
-    match parent(object, path)? {
-        (Value::Object(fields), key) => {
-            fields.insert(key, value);
-        }
-        (Value::Array(items), key) => {
-            let at = if key == "-" { items.len() } else { parse_index(&key)? };
-            if at > items.len() {
-                return Err("the index is greater than the length of the list");
-            }
-            items.insert(at, value);
-        }
-        _ => return Err(PATH_NOT_FOUND),
-    }
-    Ok(())
-}
-
-fn replace(object: &mut Value, path: &str, value: Value) -> OperationResult {
-    check_depth(path, &value)?;
-    if let Some(target) = object.pointer_mut(path) {
-        *target = value;
-        return Ok(());
-    }
-    match parent(object, path)? {
-        (Value::Object(fields), key) => {
-            fields.insert(key, value);
-            Ok(())
-        }
-        _ => Err(PATH_NOT_FOUND),
-    }
-}
-
-fn remove(object: &mut Value, path: &str) -> OperationResult<Value> {
-    if path.is_empty() {
-        return Err("a patch cannot remove the whole object");
-    }
-    match parent(object, path)? {
-        (Value::Object(fields), key) => fields.remove(&key).ok_or(PATH_NOT_FOUND),
-        (Value::Array(items), key) => {
-            let at = parse_index(&key)?;
-            if at < items.len() { Ok(items.remove(at)) } else { Err(PATH_NOT_FOUND) }
-        }
-        _ => Err(PATH_NOT_FOUND),
-    }
-}
-
-fn transfer(
-    object: &mut Value,
-    verb: &str,
-    from: &str,
-    path: &str,
-    copied: &mut usize,
-) -> OperationResult {
-    let value = object.pointer(from).ok_or(PATH_NOT_FOUND)?;
-    *copied = copied.saturating_add(Budget::new().charge_reading(value).unwrap_or(usize::MAX));
-    if *copied > MAX_COPIED_BYTES {
-        return Err("the operations copy too much data");
-    }
-    let value = match verb {
-        "copy" => value.clone(),
-        _ if path.strip_prefix(from).is_some_and(|below| below.starts_with('/')) => {
-            return Err("a value cannot be moved into itself");
-        }
-        _ => remove(object, from)?,
-    };
-    add(object, path, value)
-}
-
-fn parse_index(key: &str) -> OperationResult<usize> {
-    let is_plain =
-        key.bytes().all(|byte| byte.is_ascii_digit()) && (key == "0" || !key.starts_with('0'));
-    key.parse()
-        .ok()
-        .filter(|_| is_plain)
-        .ok_or("the index of a list item must be a non-negative integer")
 }
 
 #[cfg(test)]
@@ -271,6 +240,10 @@ mod tests {
             (json!([{"op": "add", "path": "/a"}]), 422),
             (
                 json!([{"op": "add", "path": "/a", "value": vec![0; MAX_LIST_ITEMS + 1]}, {"op": "remove", "path": "/a/0"}]),
+                422,
+            ),
+            (
+                json!([{"op": "add", "path": "/a", "value": [0, [], vec![0; MAX_LIST_ITEMS + 1]]}, {"op": "move", "from": "/a/0", "path": "/a/1/0"}]),
                 422,
             ),
             (json!([{"op": "remove", "path": "/spec/status"}]), 422),
