@@ -3,6 +3,9 @@
 //!
 //! All YAML 1.1 parsers (PyYAML, Kubernetes) and YAML 1.2 parsers read the same values. For this,
 //! strings that look like booleans, numbers, dates or syntax are quoted.
+//!
+//! The crate `serde-saphyr` cannot replace this module, because it indents without a limit. Its YAML
+//! for a deeply nested text can be over 30 times as large as the JSON, and the YAML of runs is stored.
 
 use std::fmt::Write as _;
 

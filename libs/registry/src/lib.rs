@@ -1,8 +1,9 @@
 //! The client for container registries that the image store and the resolver `bundles` share: image
 //! names, the machine's settings for registries, and the session that authenticates requests.
 //!
-//! Tenon only downloads manifests and blobs. The crate `oci-client` supports more features, but
-//! would add 21 dependencies.
+//! The crate `oci-client` cannot replace it: it does not request a token from the target of a
+//! redirect, and does not exchange the identity tokens of `docker login`. It also refuses
+//! authentication servers on other hosts, except for Docker Hub's, unless they are configured.
 
 #![forbid(unsafe_code)]
 
