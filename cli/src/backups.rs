@@ -180,14 +180,6 @@ fn format_omitted(count: usize) -> String {
 /// Converts the error of an operation on a backup to a failure of the command.
 pub fn to_failure(error: BackupError) -> Failure {
     match error {
-        BackupError::Cluster(error)
-            if matches!(error.code(), codes::UNSUPPORTED_METHOD | codes::DENIED_METHOD) =>
-        {
-            let message = "the release of this cluster cannot include files in a backup";
-            Failure::new(Exit::Environment, message)
-                .code(error.code())
-                .hint("upgrade its coordinators, or use `tenon cluster backup FILE`")
-        }
         BackupError::Cluster(error) => error.into(),
         BackupError::DataDirectory(error) => error.into(),
         BackupError::NotFound(fault) => Failure { exit: Exit::Usage, ..Failure::from(fault) },

@@ -132,14 +132,6 @@ async fn remove_member(
                     terminal::note(&activity);
                 }
             }
-            Ok(status) if status.members.iter().all(|member| member.files.is_none()) => {
-                terminal::note(&format!(
-                    "the leader has an older release, and has not checked that the others have all \
-                     files; keep the directory blobs/ of {}",
-                    request.member
-                ));
-                return Ok(status);
-            }
             result => return Ok(result?),
         }
     }

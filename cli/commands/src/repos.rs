@@ -175,7 +175,6 @@ async fn add_repository(client: &Client, args: &ReposAddArgs) -> Result<(), Fail
         }
         Ok(_) => Ok(()),
         Err(failure) if args.webhook || args.start => Err(failure),
-        // For example, the cluster has an earlier release.
         Err(failure) => {
             terminal::wrapped_note(&format!(
                 "the repository was added, but not connected: {}; check it with `tenon repos test {}`",

@@ -73,10 +73,7 @@ pub fn retention(command: &RetentionCommand, server: Option<&str>) -> Result<Exi
                 print_policy(args.output, &policy)?;
             }
             RetentionCommand::ConfirmTime(args) => {
-                // A coordinator of an older release ignores `confirm_time` and stores the rules of
-                // this request.
-                let rules = client.get_retention(GetRetentionRequest {}).await?.rules;
-                let request = SetRetentionRequest { rules, confirm_time: true };
+                let request = SetRetentionRequest { rules: Vec::new(), confirm_time: true };
                 print_policy(args.output, &client.set_retention(request).await?)?;
             }
             RetentionCommand::Test(args) => {

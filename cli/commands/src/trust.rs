@@ -73,12 +73,6 @@ async fn create_token(client: &Client, args: &TokensCreateArgs) -> Result<(), Fa
         false => client.create_token(request).await?,
     };
     let info = created.info.clone().unwrap_or_default();
-    // An older coordinator ignores the additional grants, and reports no list of grants.
-    if args.grant.len() > 1 && info.grants.is_empty() {
-        client.revoke_token(RevokeTokenRequest { id: info.id }).await?;
-        let message = "the coordinator does not support tokens with several grants";
-        return Err(Failure::new(Exit::Environment, message).hint("upgrade all coordinators"));
-    }
     print_output(args.output, &created, || format!("{}\n", created.token))?;
     if let Some(until) = info.expires_at.filter(|_| args.personal) {
         terminal::note(&format!(

@@ -54,7 +54,7 @@ impl ArtifactSource for ClusterArtifacts<'_> {
             let progress = |bytes| format!("{subject}: {} downloaded", format_size(bytes));
             let done =
                 transfer(&remote, false, &mut signals, Options::default(), restore, progress);
-            done.await.map(drop).map_err(|error| error.into_failure(&subject, "has no artifacts"))
+            done.await.map(drop).map_err(|error| error.into_failure(&subject))
         })
     }
 

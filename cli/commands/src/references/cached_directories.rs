@@ -33,8 +33,7 @@ impl CachedDirectories<'_> {
             return Ok(table.list(&filter).iter().map(CacheRecord::to_api).collect());
         };
         with_cluster(server, async |remote| {
-            let listed = remote.client.list_cached_directories(to_request(args)).await;
-            Ok(ignore_old_cluster(listed, args)?.directories)
+            Ok(remote.client.list_cached_directories(to_request(args)).await?.directories)
         })
     }
 
@@ -66,7 +65,7 @@ impl CachedDirectories<'_> {
             unused_since: unused_since.map(|time| time.to_string()).unwrap_or_default(),
         };
         with_cluster(server, async |remote| {
-            ignore_old_cluster(remote.client.clear_cached_directories(request).await, args)
+            Ok(remote.client.clear_cached_directories(request).await?)
         })
     }
 
@@ -96,17 +95,11 @@ impl CachedDirectories<'_> {
         let has_changes = request != SetCacheLimitsRequest::default();
         if let Some(server) = self.server {
             return with_cluster(server, async |remote| {
-                let limits = if has_changes {
+                Ok(if has_changes {
                     remote.client.set_cache_limits(request).await?
                 } else {
                     remote.client.get_cache_limits(GetCacheLimitsRequest {}).await?
-                };
-                if !changes.tasks.is_empty() && limits.max_total_tasks.is_none() {
-                    let message = "the cluster has ignored the limits for cached tasks";
-                    return Err(Failure::new(Exit::Environment, message)
-                        .hint("upgrade all coordinators, and repeat the command"));
-                }
-                Ok(limits)
+                })
             });
         }
         let caches = LocalCaches::new(self.state_dir);
@@ -141,22 +134,6 @@ fn to_request(args: &CacheSelectionArgs) -> ListCachedDirectoriesRequest {
         branch: args.branch.clone().unwrap_or_default(),
         pipeline: name.pipeline.to_owned(),
         path: args.path.clone().unwrap_or_default(),
-    }
-}
-
-/// Treats a cluster of an older release as one without cached directories, unless the user has
-/// asked for them.
-fn ignore_old_cluster<T: Default>(
-    response: Result<T, tenon_client::Error>,
-    args: &CacheSelectionArgs,
-) -> Result<T, Failure> {
-    match response {
-        Err(error)
-            if !args.directories && error.code() == tenon_proto::codes::UNSUPPORTED_METHOD =>
-        {
-            Ok(T::default())
-        }
-        response => Ok(response?),
     }
 }
 

@@ -280,13 +280,8 @@ impl RunSource for ClusterRuns {
     fn activity(&self, run: &Run) -> Result<RunActivity, Failure> {
         let request = GetRunActivityRequest { id: run.id.clone() };
         match self.runtime.block_on(self.remote.client.get_run_activity(request)) {
-            // Older coordinators do not know the method, and the documents of old runs may be gone.
-            Err(error)
-                if [codes::UNSUPPORTED_METHOD, codes::DENIED_METHOD, codes::GONE_HISTORY]
-                    .contains(&error.code()) =>
-            {
-                Ok(RunActivity::default())
-            }
+            // The documents of old runs may be gone.
+            Err(error) if error.code() == codes::GONE_HISTORY => Ok(RunActivity::default()),
             activity => Ok(activity?),
         }
     }
@@ -473,5 +468,5 @@ fn transfer_failure(
         }
         _ => {}
     }
-    why.into_failure(&format!("workspace {name}"), "cannot return files")
+    why.into_failure(&format!("workspace {name}"))
 }

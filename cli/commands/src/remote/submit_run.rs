@@ -31,9 +31,6 @@ use crate::shell::find_shell_command;
 use crate::signals::{ShutdownMode, Signals};
 use crate::{codes, terminal};
 
-/// The minimum protocol version that coordinators need to support runs on Kubernetes clusters.
-const KUBERNETES_GENERATION: u32 = 2;
-
 /// An in-flight request to cancel the run.
 type PendingRequest<'a> = Pin<Box<dyn Future<Output = Result<(), Failure>> + 'a>>;
 
@@ -45,14 +42,6 @@ pub async fn submit_runs(
     requests: &[PreparedRequest],
 ) -> Result<Exit, Failure> {
     let args = &settings.args;
-    if requests.iter().any(|it| it.request.for_cluster == Some(true)) {
-        // An older coordinator would ignore this option, and let its agents execute the steps.
-        let status = remote.client.status().await?;
-        if status.generation < KUBERNETES_GENERATION {
-            let message = "the release of these coordinators does not support --backend cluster";
-            return Err(Failure::new(Exit::Environment, message).hint("upgrade them first"));
-        }
-    }
     let mut signals = Signals::listen()?;
     let secrets = requests.iter().flat_map(|it| find_secrets(&it.request).into_values());
     let secrets = SecretFiles::update(&settings.state_dir, secrets)?;

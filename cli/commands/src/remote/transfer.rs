@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use super::Remote;
 use crate::exit::{Exit, Failure};
 use crate::signals::Signals;
-use crate::{codes, terminal};
+use crate::terminal;
 
 /// The maximum number of chunk IDs in one request. A chunk is a part of a file.
 const MAX_IDS_PER_REQUEST: usize = 4096;
@@ -93,18 +93,9 @@ pub async fn transfer<T: Send + 'static>(
 impl TransferError {
     /// Converts the transfer error to a user-facing failure. `what` describes the affected
     /// workspace.
-    ///
-    /// `release` is used if the cluster is too old for this transfer. It completes the sentence
-    /// "the release of this cluster ...".
-    pub fn into_failure(self, what: &str, release: &str) -> Failure {
+    pub fn into_failure(self, what: &str) -> Failure {
         match self {
             TransferError::Cancelled => Failure::silent(Exit::Cancelled),
-            TransferError::Cluster(error)
-                if matches!(error.code(), codes::UNSUPPORTED_METHOD | codes::DENIED_METHOD) =>
-            {
-                let message = format!("{what}: the release of this cluster {release}");
-                Failure::new(Exit::Environment, message).hint("upgrade its coordinators")
-            }
             TransferError::Cluster(error) => {
                 let failure = Failure::from(error);
                 let message = format!("{what}: {}", failure.message);

@@ -85,7 +85,7 @@ async fn upload_directory(
         if matches!(why, TransferError::Cancelled) {
             terminal::note("cancelled; no run was submitted");
         }
-        why.into_failure(&format!("-w {name}={}", dir.display()), "does not accept directories")
+        why.into_failure(&format!("-w {name}={}", dir.display()))
     })
 }
 

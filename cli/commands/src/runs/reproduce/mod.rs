@@ -26,7 +26,7 @@ use crate::args::{
 };
 use crate::exit::{Exit, Failure};
 use crate::pipelines_as_code::CheckoutChanges;
-use crate::remote::{self, Remote};
+use crate::remote;
 use crate::run::{RunSettings, execute};
 use crate::{codes, random, shell, terminal};
 use local_run::LocalRun;
@@ -54,7 +54,9 @@ pub fn execute_reproduce(
     let id = RunId(random::new_id());
     let (reproduction, local, _workspaces) = remote::with_cluster(server, async |remote| {
         let run = remote::find_run(&remote.client, &args.run).await?;
-        let reproduction = describe(&remote, &run, args).await?;
+        let task = args.task.clone().unwrap_or_default();
+        let request = GetReproductionRequest { id: run.id.clone(), task };
+        let reproduction = remote.client.get_reproduction(request).await?;
         print_introduction(&run, &reproduction, args);
         // Everything that can be refused is checked before the download.
         let is_of_fork = run.origin.as_ref().is_some_and(|origin| origin.from_fork);
@@ -114,22 +116,6 @@ fn to_run_args(args: &RunsReproduceArgs) -> RunArgs {
         protect: ProtectArgs { protect: ProtectMode::No, ..ProtectArgs::default() },
         is_reproduction: true,
         ..RunDefaults::parse_from(["run"]).run
-    }
-}
-
-async fn describe(
-    remote: &Remote,
-    run: &Run,
-    args: &RunsReproduceArgs,
-) -> Result<Reproduction, Failure> {
-    let task = args.task.clone().unwrap_or_default();
-    match remote.client.get_reproduction(GetReproductionRequest { id: run.id.clone(), task }).await
-    {
-        Err(error) if matches!(error.code(), codes::UNSUPPORTED_METHOD | codes::DENIED_METHOD) => {
-            let message = "the release of this cluster cannot describe a task for this command";
-            Err(Failure::new(Exit::Environment, message).hint("upgrade its coordinators"))
-        }
-        described => Ok(described?),
     }
 }
 

@@ -126,8 +126,7 @@ impl Workspaces {
                 }
             };
             let what = format!("workspace {name}");
-            let restored =
-                restored.map_err(|why| why.into_failure(&what, "cannot return files"))?;
+            let restored = restored.map_err(|why| why.into_failure(&what))?;
             if !quiet {
                 let noun = if restored.files == 1 { "file" } else { "files" };
                 note(&format!(
