@@ -275,7 +275,6 @@ fn who_types_something_else_is_told_what_there_is() {
         assert_eq!(answer.code, 2, "{args:?}: {}", answer.stderr);
         assert!(answer.stderr.contains(says), "{args:?}: {}", answer.stderr);
     }
-    assert_eq!(tenon(dir.path(), &["runs", "ls"], &[]).code, 0);
 }
 
 #[test]
@@ -435,9 +434,8 @@ fn the_summary_of_run_fits_on_a_screen_and_the_full_help_has_all_its_options() {
 }
 
 #[test]
-fn pr_is_short_for_pull_request() {
+fn the_flag_pr_of_other_tools_gets_a_hint() {
     let dir = dir_with(&[]);
-    assert_eq!(tenon(dir.path(), &["runs", "list", "--pr", "7"], &[]).code, 0);
     let refused = tenon(dir.path(), &["run", "--pr", "7"], &[]).stderr;
     assert!(refused.contains("--event pull_request") && !refused.contains("--proxy"), "{refused}");
 }

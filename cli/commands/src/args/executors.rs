@@ -16,7 +16,6 @@ pub struct ExecutorsArgs {
 /// The subcommands of `tenon executors`.
 #[derive(Debug, Subcommand)]
 pub enum ExecutorsCommand {
-    #[command(alias = "ls")]
     List(ExecutorsListArgs),
 }
 

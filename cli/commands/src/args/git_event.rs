@@ -42,6 +42,6 @@ pub enum EventChoice {
     /// Push of commits or a tag
     Push,
     /// New pull request, or new commits in a pull request
-    #[value(name = "pull_request", alias = "pull-request")]
+    #[value(name = "pull_request")]
     PullRequest,
 }

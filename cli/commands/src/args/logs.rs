@@ -187,7 +187,7 @@ pub struct EventsArgs {
     pub pipeline: Vec<String>,
 
     /// Print only events of runs of the repository with this name; can be repeated
-    #[arg(long, alias = "repo", value_name = "NAME", value_delimiter = ',')]
+    #[arg(long, value_name = "NAME", value_delimiter = ',')]
     pub repository: Vec<String>,
 
     /// Print only events of runs with these labels: KEY=VALUE, KEY!=VALUE, KEY or !KEY; if

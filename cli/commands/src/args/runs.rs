@@ -24,11 +24,8 @@ const SELECTION_OPTIONS: [&str; 4] = ["selector", "pipeline", "namespace", "stat
 /// The subcommands of `tenon runs`.
 #[derive(Debug, Subcommand)]
 pub enum RunsCommand {
-    #[command(alias = "ls")]
     List(RunsListArgs),
-    #[command(aliases = ["describe", "inspect"])]
     Show(RunsShowArgs),
-    #[command(alias = "stop")]
     Cancel(RunsCancelArgs),
     /// Approve a task that waits for approval, so that the run continues
     ///
@@ -45,7 +42,6 @@ pub enum RunsCommand {
     Release(RunsReleaseArgs),
     Explain(RunsExplainArgs),
     Compare(super::RunsCompareArgs),
-    #[command(alias = "download")]
     Files(RunsFilesArgs),
     Restore(RunsRestoreArgs),
     Wait(RunsWaitArgs),
@@ -102,7 +98,7 @@ pub struct RunsListArgs {
     pub search: Option<String>,
 
     /// List only runs of the repository with this name
-    #[arg(long, alias = "repo", value_name = "NAME")]
+    #[arg(long, value_name = "NAME")]
     pub repository: Option<String>,
 
     /// List only runs of this branch or tag, and of pull requests from this branch
@@ -110,7 +106,7 @@ pub struct RunsListArgs {
     pub branch: Option<String>,
 
     /// List only runs of the pull request with this number
-    #[arg(long, alias = "pr", value_name = "NUMBER")]
+    #[arg(long, value_name = "NUMBER")]
     pub pull_request: Option<u64>,
 
     /// List only runs of the commit whose ID begins with these characters
@@ -260,13 +256,13 @@ pub struct RunsApproveArgs {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum CancelChoice {
     /// Stop all tasks, and skip the `finally` tasks
-    #[value(name = "Cancelled", alias = "cancelled")]
+    #[value(name = "Cancelled")]
     Cancelled,
     /// Stop the running tasks, and then run the `finally` tasks
-    #[value(name = "CancelledRunFinally", alias = "cancelled-run-finally")]
+    #[value(name = "CancelledRunFinally")]
     CancelledRunFinally,
     /// Let running tasks finish, and then run the `finally` tasks
-    #[value(name = "StoppedRunFinally", alias = "stopped-run-finally")]
+    #[value(name = "StoppedRunFinally")]
     StoppedRunFinally,
 }
 

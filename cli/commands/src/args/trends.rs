@@ -20,7 +20,7 @@ pub struct TrendsArgs {
     pub scope: PipelineScopeArgs,
 
     /// Use the runs of this pull request instead of the runs of a branch
-    #[arg(long, alias = "pr", value_name = "NUMBER")]
+    #[arg(long, value_name = "NUMBER")]
     pub pull_request: Option<u64>,
 
     /// Number of calendar weeks to show, including the current week; at most 53
