@@ -39,8 +39,9 @@ async fn execute(client: &Client, command: &OrgsCommand) -> Result<Exit, Failure
             save_connection(client, request, &args.settings).await?;
         }
         OrgsCommand::Update(args) => {
-            let OrgsSettings { app, secret_file, .. } = &args.settings;
-            let changes_webhook = args.url.is_some() || app.is_some() || secret_file.is_some();
+            let OrgsSettings { github_app, secret_file, .. } = &args.settings;
+            let changes_webhook =
+                args.url.is_some() || github_app.app.is_some() || secret_file.is_some();
             let request = AddConnectionRequest {
                 url: args.url.clone().unwrap_or_default(),
                 name: args.name.clone(),
@@ -70,7 +71,8 @@ async fn execute(client: &Client, command: &OrgsCommand) -> Result<Exit, Failure
 
 fn to_request(settings: &OrgsSettings) -> Result<AddConnectionRequest, Failure> {
     let own = |text: &Option<String>| text.clone().unwrap_or_default();
-    let key = settings.app_key_file.as_deref().map(|file| read_file("--app-key-file", file));
+    let key =
+        settings.github_app.app_key_file.as_deref().map(|file| read_file("--app-key-file", file));
     let secret = settings.secret_file.as_deref().map(|file| read_secret("--secret-file", file));
     Ok(AddConnectionRequest {
         token: read_token(
@@ -84,7 +86,7 @@ fn to_request(settings: &OrgsSettings) -> Result<AddConnectionRequest, Failure> 
             settings.run_token_env.as_deref(),
         )?,
         token_expires: own(&settings.token_expires),
-        app: own(&settings.app),
+        app: own(&settings.github_app.app),
         app_key: key.transpose()?,
         secret: secret.transpose()?,
         namespace: own(&settings.namespace),

@@ -126,8 +126,9 @@ async fn add_repository(client: &Client, args: &ReposAddArgs) -> Result<(), Fail
         status_name: own(&args.status_name),
         params: start::parse_params(&args.param)?,
         public: (args.public || args.private).then_some(args.public),
-        app: own(&args.app),
+        app: own(&args.github_app.app),
         app_key: args
+            .github_app
             .app_key_file
             .as_deref()
             .map(|file| read_file("--app-key-file", file))

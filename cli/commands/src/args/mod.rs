@@ -95,7 +95,9 @@ pub use pools::{PoolsArgs, PoolsCommand, PoolsCreateArgs, PoolsDemandArgs};
 pub use project::{InitProjectArgs, SchemaArgs, TrustProjectArgs};
 pub use protect::{ProtectArgs, ProtectMode, RunsRestoreArgs, Size};
 pub use quotas::{QuotasArgs, QuotasCommand, QuotasSetArgs};
-pub use repos::{ReposAddArgs, ReposArgs, ReposCommand, ReposDeliveriesArgs, ReposStartArgs};
+pub use repos::{
+    GitHubAppArgs, ReposAddArgs, ReposArgs, ReposCommand, ReposDeliveriesArgs, ReposStartArgs,
+};
 pub use reproduce::{ReproductionBackend, RunsReproduceArgs};
 pub use resolver::{CacheArgs, CacheCommand, CacheLimitsArgs, CacheSelectionArgs, ResolverArgs};
 pub use retention::{RetentionArgs, RetentionCommand};

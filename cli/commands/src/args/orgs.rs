@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use super::Output;
+use super::{GitHubAppArgs, Output};
 
 /// Connect all repositories of a GitHub or Gitea organisation, or of a GitLab group
 ///
@@ -114,13 +114,9 @@ pub struct OrgsSettings {
     #[arg(long, value_name = "VARIABLE", conflicts_with = "run_token_file")]
     pub run_token_env: Option<String>,
 
-    /// ID of a GitHub App to use instead of a token, e.g. 12345; also set --app-key-file
-    #[arg(long, value_name = "ID", conflicts_with_all = ["token_file", "token_env"])]
-    pub app: Option<String>,
-
-    /// File with the private key of the GitHub App, or - for stdin
-    #[arg(long, value_name = "FILE")]
-    pub app_key_file: Option<PathBuf>,
+    /// The GitHub App that replaces the token.
+    #[command(flatten)]
+    pub github_app: GitHubAppArgs,
 
     /// Namespace of new repositories [default: the name of the connection]
     #[arg(short, long, value_name = "NAME")]

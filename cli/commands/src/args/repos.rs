@@ -81,13 +81,9 @@ pub struct ReposAddArgs {
     #[arg(long, value_name = "VARIABLE", conflicts_with = "token_file")]
     pub token_env: Option<String>,
 
-    /// ID of a GitHub App to use instead of a token, e.g. 12345; also set --app-key-file
-    #[arg(long, value_name = "ID", conflicts_with_all = ["token_file", "token_env"])]
-    pub app: Option<String>,
-
-    /// File with the private key of the GitHub App, or - for stdin
-    #[arg(long, value_name = "FILE")]
-    pub app_key_file: Option<PathBuf>,
+    /// The GitHub App that replaces the token.
+    #[command(flatten)]
+    pub github_app: GitHubAppArgs,
 
     /// Permission of the GitHub App that runs get, e.g. pull_requests=write, or NAME=none to remove
     /// it; can be repeated [default: only contents=read]
@@ -167,6 +163,18 @@ pub struct ReposAddArgs {
     /// Output format
     #[arg(short, long, value_enum, default_value = "pretty", value_name = "FORMAT")]
     pub output: Output,
+}
+
+/// The credentials of a GitHub App, for a repository or an organisation.
+#[derive(Debug, Args)]
+pub struct GitHubAppArgs {
+    /// ID of a GitHub App to use instead of a token, e.g. 12345; also set --app-key-file
+    #[arg(long, value_name = "ID", conflicts_with_all = ["token_file", "token_env"])]
+    pub app: Option<String>,
+
+    /// File with the private key of the GitHub App, or - for stdin
+    #[arg(long, value_name = "FILE")]
+    pub app_key_file: Option<PathBuf>,
 }
 
 /// List the repositories whose events start runs
