@@ -163,7 +163,7 @@ fn check_trace(collector: &Collector, events: &[Value]) {
     for (event, path) in step_ends.iter().zip(find_paths().unwrap()) {
         let names: Vec<&str> = path.iter().map(|span| span.name.as_str()).collect();
         assert_eq!((names[0], names[names.len() - 1]), ("check", "RUN ci"), "{names:?}");
-        assert!(path.iter().all(|span| event["traceId"] == to_hex(&span.trace_id)), "{event}");
+        assert!(path.iter().all(|span| event["traceId"] == hex::encode(&span.trace_id)), "{event}");
         let is_error =
             path[0].status.as_ref().is_some_and(|status| status.code() == StatusCode::Error);
         assert_eq!(is_error, event["status"] == "failed", "{event}");
@@ -190,7 +190,7 @@ impl Collector {
             let resources = ExportTraceServiceRequest::decode(body).unwrap().resource_spans;
             let scopes = resources.into_iter().flat_map(|resource| resource.scope_spans);
             let spans = scopes.flat_map(|scope| scope.spans);
-            received.lock().unwrap().extend(spans.map(|span| (to_hex(&span.span_id), span)));
+            received.lock().unwrap().extend(spans.map(|span| (hex::encode(&span.span_id), span)));
         };
         let router = axum::Router::new().route("/v1/traces", post(receive));
         runtime.spawn(axum::serve(listener, router).into_future());
@@ -202,12 +202,8 @@ impl Collector {
         let spans = self.spans.lock().unwrap();
         let mut path = vec![spans.get(id)?.clone()];
         while let Some(child) = path.last().filter(|span| !span.parent_span_id.is_empty()) {
-            path.push(spans.get(&to_hex(&child.parent_span_id))?.clone());
+            path.push(spans.get(&hex::encode(&child.parent_span_id))?.clone());
         }
         Some(path)
     }
-}
-
-fn to_hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

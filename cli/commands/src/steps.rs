@@ -9,6 +9,12 @@ use tenon_steps::{DEFINITIONS, Definition, resolve_native_step};
 use crate::args::StepsCommand;
 use crate::exit::{Exit, Failure};
 use crate::inspect::{format_table, print_output};
+use crate::terminal::fill;
+
+/// The width at which descriptions are wrapped.
+const COLUMNS: usize = 80;
+/// The indentation of the description of a param or result.
+const INDENT: &str = "      ";
 
 /// Executes a native step, which is a part of Tenon. This process runs inside the container of the
 /// step.
@@ -75,13 +81,13 @@ fn format_definition(definition: &Definition) -> String {
     for (name, property) in needed.iter().chain(&others) {
         let what = property["description"].as_str().unwrap_or_default();
         let mark = if required.contains(name) { " (required)" } else { "" };
-        let _ = writeln!(text, "  {name}{mark}\n{}", wrap_text(what, 6));
+        let _ = writeln!(text, "  {name}{mark}\n{}", fill(what, COLUMNS, INDENT));
     }
     let own = definition.names_results().then_some(("…", "the names in the param `outputs`"));
     if !definition.results.is_empty() || own.is_some() {
         text.push_str("\nRESULTS\n");
         for (name, what) in definition.results.iter().copied().chain(own) {
-            let _ = writeln!(text, "  {name}\n{}", wrap_text(what, 6));
+            let _ = writeln!(text, "  {name}\n{}", fill(what, COLUMNS, INDENT));
         }
     }
     if !definition.retried_errors.is_empty() {
@@ -89,27 +95,8 @@ fn format_definition(definition: &Definition) -> String {
             "The step is retried if {}. It fails immediately after any other error.",
             definition.retried_errors
         );
-        let _ = write!(text, "\n{}\n", wrap_text(&said, 0));
+        let _ = write!(text, "\n{}\n", fill(&said, COLUMNS, ""));
     }
     let _ = write!(text, "\nEXAMPLE\n{}", definition.step());
     text
-}
-
-/// Wraps a text at 80 columns and indents all lines.
-fn wrap_text(text: &str, indentation: usize) -> String {
-    let margin = " ".repeat(indentation);
-    let mut lines = vec![margin.clone()];
-    for word in text.split_whitespace() {
-        let line = lines.last_mut().map_or(0, |line| line.chars().count());
-        if line > indentation && line + 1 + word.chars().count() > 80 {
-            lines.push(margin.clone());
-        }
-        if let Some(line) = lines.last_mut() {
-            if line.len() > indentation {
-                line.push(' ');
-            }
-            line.push_str(word);
-        }
-    }
-    lines.join("\n")
 }

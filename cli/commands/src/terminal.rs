@@ -12,6 +12,7 @@ use tenon_engine::Time;
 use tenon_reporter::pretty::{
     DEFAULT_COLUMNS, Size, Style, TerminalText, is_terminal_control, truncate, width, wrap,
 };
+use textwrap::{WordSeparator, WordSplitter, WrapAlgorithm};
 
 use crate::exit::{Exit, Failure};
 
@@ -109,6 +110,19 @@ pub fn wrap_after(start: &str, text: &str, indent: usize, columns: usize) -> Str
         }
     }
     wrapped
+}
+
+/// Joins the words of a text into lines of at most `columns`, which all begin with `indent`. Long
+/// words, such as URLs, are never split.
+pub fn fill(text: &str, columns: usize, indent: &str) -> String {
+    let options = textwrap::Options::new(columns)
+        .initial_indent(indent)
+        .subsequent_indent(indent)
+        .break_words(false)
+        .word_separator(WordSeparator::AsciiSpace)
+        .word_splitter(WordSplitter::NoHyphenation)
+        .wrap_algorithm(WrapAlgorithm::FirstFit);
+    textwrap::fill(&text.split_whitespace().collect::<Vec<_>>().join(" "), options)
 }
 
 /// Returns the current time.

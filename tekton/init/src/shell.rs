@@ -8,18 +8,21 @@ pub fn quote(text: &str) -> String {
     if !text.is_empty() && text.chars().all(is_plain) {
         return text.to_owned();
     }
-    let quoted = format!("'{}'", text.replace('\'', "'\\''"));
-    hide_from_tekton(quoted, "''")
+    // `shlex` chooses between single and double quotes, so the parts are quoted separately. A null
+    // byte marks their ends, because no word of a shell can contain one.
+    let separated = hide_from_tekton(text.to_owned(), "\0");
+    let quote_part = |part| shlex::try_quote(part).expect("only a null byte is an error");
+    separated.split('\0').map(quote_part).collect()
 }
 
-/// Inserts an empty pair of quotes into the variables and placeholders in quoted text. This prevents
-/// their replacement, without changing the text for the shell.
-fn hide_from_tekton(mut text: String, quotes: &str) -> String {
+/// Inserts a separator, such as an empty pair of quotes, into the variables and placeholders in a
+/// text. This prevents their replacement, without changing the text for the shell.
+fn hide_from_tekton(mut text: String, separator: &str) -> String {
     if has_tekton_variable(&text) {
-        text = text.replace("$(", &format!("${quotes}("));
+        text = text.replace("$(", &format!("${separator}("));
     }
     if has_placeholder(&text) {
-        text = separate_braces(&text, quotes);
+        text = separate_braces(&text, separator);
     }
     text
 }

@@ -2,6 +2,8 @@
 
 use clap::Command;
 
+use crate::terminal::fill;
+
 /// The headings and their commands, with the everyday commands first. Each command must be in
 /// exactly one group.
 const GROUPS: [(&str, &str); 8] = [
@@ -38,24 +40,10 @@ pub fn group_commands(tenon: Command) -> Command {
                 Some(width) => " ".repeat(width),
                 None => format!("\n{:NAME_WIDTH$}", ""),
             };
-            template += &format!("  {literal}{name}{literal:#}{padding}{}\n", wrap(&about));
+            let about = fill(&about, MAX_WIDTH, &" ".repeat(NAME_WIDTH + 1));
+            template += &format!("  {literal}{name}{literal:#}{padding} {}\n", about.trim_start());
         }
     }
     template += &format!("\n{header}Options:{header:#}\n{{options}}{{after-help}}");
     tenon.help_template(template)
-}
-
-/// Wraps a description that follows the column with the names. Each word gets a leading space.
-fn wrap(text: &str) -> String {
-    let mut wrapped = String::new();
-    let mut column = NAME_WIDTH;
-    for word in text.split(' ') {
-        if column + 1 + word.len() > MAX_WIDTH {
-            wrapped += &format!("\n{:NAME_WIDTH$}", "");
-            column = NAME_WIDTH;
-        }
-        wrapped += &format!(" {word}");
-        column += 1 + word.len();
-    }
-    wrapped
 }

@@ -28,8 +28,8 @@ pub fn literal_prefix(path: &Path) -> &'static str {
     if path.to_string_lossy().starts_with(['~', '-']) { "./" } else { "" }
 }
 
-/// Reads a text file, or stdin if the path is `-`. The text can be in UTF-8, UTF-16 or UTF-32. A
-/// byte order mark is removed.
+/// Reads a text file, or stdin if the path is `-`. The text can be in UTF-8, or in UTF-16 with a
+/// byte order mark. This mark is removed.
 pub fn read_text(path: &Path) -> io::Result<String> {
     let is_stdin = path.as_os_str() == "-";
     decode_file(&if is_stdin {
@@ -58,8 +58,8 @@ pub(super) fn decode_file(bytes: &[u8]) -> io::Result<String> {
     })
 }
 
-/// Converts bytes in UTF-8, UTF-16 or UTF-32 to text. Returns `None` if they have another encoding
-/// or are not a text.
+/// Converts bytes to text like those of a pipeline file. Returns `None` if they have an unsupported
+/// encoding or are not a text.
 pub fn decode_text(bytes: &[u8]) -> Option<String> {
     let source = Source::from_bytes("", bytes).ok()?;
     Some(source.text.trim_start_matches('\u{feff}').to_owned())

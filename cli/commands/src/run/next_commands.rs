@@ -69,8 +69,10 @@ pub fn upload_flags(workspaces: &[String]) -> String {
 
 /// Quotes an argument for a shell if it contains special characters.
 pub fn quote(argument: &str) -> String {
-    match argument.chars().all(|c| c.is_alphanumeric() || "/._-=:,@+".contains(c)) {
-        true => argument.to_owned(),
-        false => format!("'{}'", argument.replace('\'', r"'\''")),
+    // `shlex` would also quote common arguments such as `source=.`, which makes them harder to read.
+    if argument.chars().all(|c| c.is_alphanumeric() || "/._-=:,@+".contains(c)) {
+        return argument.to_owned();
     }
+    let quoted = shlex::Quoter::new().allow_nul(true).quote(argument);
+    quoted.expect("only a null byte is an error, and it is allowed").into_owned()
 }
