@@ -4,11 +4,13 @@ use std::path::Path;
 
 use tenon_commands::args::{BackupArgs, ListBackupsArgs, VerifyBackupArgs};
 use tenon_commands::cluster::{ByteProgress, SECRETS_KEY_NOTE, confirm_backup};
-use tenon_commands::exit::{Exit, Failure};
-use tenon_commands::{codes, format_table, print_output, remote, terminal};
+use tenon_commands::output::{format_table, print_output};
+use tenon_commands::{codes, remote};
 use tenon_node::backup::{
     Backup, BackupError, CreatedBackup, Destination, FileOwner, OwnerKind, Verification,
 };
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::terminal;
 use tenon_reporter::pretty::format_size;
 
 /// The maximum number of lines of one list on the terminal.

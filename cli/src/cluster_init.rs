@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use tenon_client::connect::urls;
 use tenon_commands::args::InitArgs;
-use tenon_commands::exit::{Exit, Failure};
-use tenon_commands::{machine, secrets_key, terminal};
+use tenon_commands::secrets_key;
 use tenon_git::GitState;
 use tenon_node::{ClusterChange, Handle, Node, NodeOptions};
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::{machine, terminal};
 use tokio::time::Instant;
 
 use crate::owner::keep_owner;

@@ -7,13 +7,14 @@ use std::time::Duration;
 
 use tenon_client::connect::urls;
 use tenon_commands::args::CoordinatorArgs;
-use tenon_commands::exit::{Exit, Failure};
-use tenon_commands::references::resolver_options::{CredentialSources, login, settings};
 use tenon_commands::remote::needs_cluster;
-use tenon_commands::{joining, log, machine, notify, secrets_key, signals, terminal};
+use tenon_commands::{joining, log, notify, secrets_key};
 use tenon_git::{GitService, GitState};
+use tenon_input::references::resolver_options::{CredentialSources, login, settings};
 use tenon_node::references::ReferenceSettings;
 use tenon_node::{ClusterChange, Handle, Node, Readiness, TLS_DIR, certificate_hosts};
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::{machine, signals, terminal};
 use tenon_reporter::otlp::{
     Destination, ExportError, LineExporter, MetricsExporter, Signal, SpanExporter,
 };

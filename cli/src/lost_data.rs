@@ -7,9 +7,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use tenon_commands::args::CoordinatorArgs;
-use tenon_commands::exit::{Exit, Failure};
-use tenon_commands::{codes, machine, terminal};
+use tenon_commands::codes;
 use tenon_node::MemberRecord;
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::{machine, terminal};
 use tenon_server::listen_for_former_members;
 use tokio::net::TcpListener;
 

@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use tenon_client::connect::urls;
 use tenon_commands::args::{CoordinatorArgs, PlacementChoice, SnapshotsChoice};
-use tenon_commands::exit::{Exit, Failure};
-use tenon_commands::{machine, secrets_key};
+use tenon_commands::secrets_key;
 use tenon_engine::plan::Packing;
 use tenon_node::NodeOptions;
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::machine;
 use tenon_replica::coordinator::{LeaseTimes, PersistPoints};
 use tenon_replica::retention::Policy;
 

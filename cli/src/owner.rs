@@ -7,7 +7,7 @@ use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{MetadataExt as _, lchown};
 use std::path::{Path, PathBuf};
 
-use tenon_commands::exit::{Exit, Failure};
+use tenon_process::exit::{Exit, Failure};
 
 /// The user and the group that own a data directory.
 #[derive(Clone, Copy, Debug)]

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use tenon_commands::exit::{Exit, Failure};
 use tenon_node::TLS_DIR;
+use tenon_process::exit::{Exit, Failure};
 use tenon_trust::{Token, TokenKind, files};
 
 /// Fails if the data directory is incomplete: it contains the state of a coordinator, but no

@@ -1,19 +1,20 @@
 //! The commands that repair a cluster through the data directory of a coordinator: `tenon cluster
 //! restore`, `recover` and `reset-admin`.
 
-use std::fs;
-use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
+use std::{fs, io};
 
 use tenon_client::connect::urls;
 use tenon_commands::args::{RecoverArgs, RestoreArgs};
 use tenon_commands::cluster::ByteProgress;
-use tenon_commands::exit::{Exit, Failure};
-use tenon_commands::{machine, print_output, secrets_key, terminal};
-use tenon_node::backup::{Backup, RestoreTarget, RestoredBackup};
-use tenon_node::{TLS_DIR, backup};
+use tenon_commands::output::print_output;
+use tenon_commands::secrets_key;
+use tenon_node::TLS_DIR;
+use tenon_node::backup::{self, Backup, RestoreTarget, RestoredBackup};
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::{machine, terminal};
 use tenon_trust::AdminReset;
 
 use crate::backups::{format_missing, to_failure};

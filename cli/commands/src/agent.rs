@@ -9,14 +9,17 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use tenon_agent::detect;
 use tenon_agent::guard::{self, GuardOptions, OnExpiry};
 use tenon_agent::spool::{DiskSpool, RecoveredSpool, SpoolOptions};
 use tenon_agent::{
-    Agent, AgentOptions, ConnectionChange, Coordinators, ServeOptions, SessionError, hand_over_runs,
+    Agent, AgentOptions, ConnectionChange, Coordinators, ServeOptions, SessionError, detect,
+    hand_over_runs,
 };
 use tenon_client::Access;
 use tenon_client::connect::urls;
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::signals::listen;
+use tenon_process::{machine, random, runtime, terminal};
 use tenon_task::housekeeping::HousekeepingOptions;
 use tenon_task::housekeeping::disk::FreeSpaceLimit;
 use tenon_task::owner::Owner;
@@ -25,14 +28,13 @@ use tenon_trust::is_pool_serial;
 use tokio::signal::unix::SignalKind;
 use tokio_util::sync::CancellationToken;
 
+use crate::agent_labels::{MACHINE_LABELS, is_set_by_agent};
 use crate::args::{AgentArgs, BackendChoice, GuardArgs, HousekeepingArgs, LeaseExpiry};
-use crate::exit::{Exit, Failure};
-use crate::joining::AgentIdentity;
+use crate::backend::{self, BackendConfig};
+use crate::joining::{self, AgentIdentity};
 use crate::policy::create_policy;
-use crate::remote::{needs_cluster, runtime};
-use crate::run::backend::{self, BackendConfig};
-use crate::signals::listen;
-use crate::{codes, joining, log, machine, random, terminal};
+use crate::remote::needs_cluster;
+use crate::{codes, log};
 
 /// How long an agent waits before it exits after the cluster has rejected it. Otherwise, systemd
 /// would restart it immediately.
@@ -353,7 +355,7 @@ async fn delay_restart(failure: Failure) -> Failure {
     if main_process != Some(std::process::id()) {
         return failure;
     }
-    crate::print_failure(&failure);
+    tenon_process::exit::print_failure(&failure);
     let seconds = RESTART_DELAY.as_secs();
     terminal::note(&format!(
         "exiting in {seconds} s, so that systemd does not restart the service immediately"
@@ -403,16 +405,6 @@ fn parse_housekeeping(args: &HousekeepingArgs) -> Result<HousekeepingOptions, Fa
         keep_images: args.keep_image.clone(),
         keep_claims: Duration::from_secs(args.keep_claims_hours * 3600),
     })
-}
-
-/// The labels with which an agent describes its machine, such as the CPU architecture.
-const MACHINE_LABELS: [&str; 3] =
-    ["kubernetes.io/os", "kubernetes.io/arch", "kubernetes.io/hostname"];
-const BACKEND_LABEL_PREFIX: &str = "tenon.dev/backend-";
-
-/// Returns whether a label is reserved for the agent, so that users cannot set it.
-pub fn is_set_by_agent(key: &str) -> bool {
-    MACHINE_LABELS.contains(&key) || key.starts_with(BACKEND_LABEL_PREFIX)
 }
 
 /// Parses the values of `--label`, and adds the labels that every Kubernetes node has.

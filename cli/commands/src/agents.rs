@@ -1,17 +1,17 @@
 //! The command `tenon agents`: lists the agents of a cluster and takes them in and out of service.
 
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::terminal;
 use tenon_proto::control::v1::{
     Agent, CordonAgentRequest, DrainAgentRequest, GetAgentRequest, ListAgentsRequest,
     RemoveAgentRequest, UncordonAgentRequest,
 };
 use tenon_reporter::pretty::format_size;
 
-use crate::agent::is_set_by_agent;
+use crate::agent_labels::format_labels;
 use crate::args::AgentsCommand;
-use crate::exit::{Exit, Failure};
-use crate::inspect::{format_table, print_output};
+use crate::output::{format_table, print_output};
 use crate::remote::{self, Remote};
-use crate::terminal;
 
 /// Executes a subcommand of `tenon agents`.
 pub fn agents(command: &AgentsCommand, server: Option<&str>) -> Result<Exit, Failure> {
@@ -85,15 +85,6 @@ fn format_agents(agents: &[Agent]) -> String {
         ));
     }
     text
-}
-
-/// Formats an agent's labels for a table column. Operator-defined labels come first, because the
-/// column may be truncated.
-pub fn format_labels<'a>(labels: impl IntoIterator<Item = (&'a String, &'a String)>) -> String {
-    let mut labels: Vec<_> = labels.into_iter().collect();
-    labels.sort_by_key(|(key, _)| (is_set_by_agent(key), *key));
-    let labels = labels.into_iter().map(|(key, value)| format!("{key}={value}"));
-    labels.collect::<Vec<_>>().join(",")
 }
 
 /// Formats an agent's requested and total CPUs, such as `1.5/8`. Returns a dash if the agent does

@@ -1,15 +1,15 @@
 //! The command `tenon audit`: prints the audit log of a cluster, which shows who has changed or
 //! read what.
 
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::terminal;
 use tenon_proto::control::v1::{AuditEntry, AuditRequest};
 use tenon_reporter::pretty::{truncate, width};
-use tenon_tekton::duration::GoDuration;
 
 use crate::args::AuditArgs;
-use crate::exit::{Exit, Failure};
-use crate::inspect::{format_table, print_output};
+use crate::output::{format_table, print_output};
 use crate::remote::{needs_cluster, with_cluster};
-use crate::terminal;
+use crate::times::parse_time;
 
 /// The widths that the columns keep if their texts do not all fit into 80 columns.
 const MIN_WHO_WIDTH: usize = 16;
@@ -38,20 +38,6 @@ pub fn audit(args: &AuditArgs, server: Option<&str>) -> Result<Exit, Failure> {
         }
         Ok(Exit::Success)
     })
-}
-
-/// Parses a time flag into an RFC 3339 timestamp. A duration means that long ago. Returns an empty
-/// string if the flag is not set.
-pub fn parse_time(flag: &str, text: Option<&str>) -> Result<String, Failure> {
-    let Some(text) = text else { return Ok(String::new()) };
-    if let Ok(ago) = GoDuration::parse_with_days(text) {
-        return Ok(terminal::now().plus_millis(-ago.as_millis()).to_string());
-    }
-    match serde_json::from_value::<tenon_engine::Time>(text.into()) {
-        Ok(time) => Ok(time.to_string()),
-        Err(_) => Err(Failure::new(Exit::Usage, format!("{flag} {text}: invalid time"))
-            .hint("for example 24h, or 2026-11-30T09:00:00Z")),
-    }
 }
 
 /// Returns the name in `NAME (token ID)`, or the ID if the token was revoked. The audit logs of all

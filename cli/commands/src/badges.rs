@@ -1,14 +1,14 @@
 //! The command `tenon badges`: manages the public images that show the status of pipelines.
 
 use tenon_client::Client;
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::terminal;
 use tenon_proto::control::v1::{AddBadgeRequest, Badge, ListBadgesRequest, RemoveBadgeRequest};
 use tenon_reporter::pretty::escape_controls;
 
 use crate::args::BadgesCommand;
-use crate::exit::{Exit, Failure};
-use crate::inspect::{format_table, print_output};
+use crate::output::{format_table, print_output};
 use crate::remote::{needs_cluster, with_cluster};
-use crate::terminal;
 use crate::trends::{format_pipeline, pipeline_selector};
 
 /// Executes a subcommand of `tenon badges`.

@@ -8,20 +8,20 @@ use std::time::Duration;
 use tenon_client::connect::urls;
 use tenon_client::{Client, Options};
 use tenon_fault::codes;
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::terminal;
 use tenon_proto::control::v1::{
     AddMemberRequest, ClusterStatus, InitRequest, LostFiles, Member, RemoveMemberRequest, Storage,
     TransferRequest,
 };
 use tenon_reporter::pretty::format_size;
 
-use crate::agents::format_labels;
+use crate::agent_labels::format_labels;
 use crate::args::{ClusterCommand, Output};
 use crate::coordinators::CoordinatorCommands;
-use crate::exit::{Exit, Failure};
-use crate::inspect::{format_table, print_output};
 use crate::kubeconfig::kubeconfig;
+use crate::output::{format_table, print_output};
 use crate::remote::{self, Remote};
-use crate::terminal;
 
 pub use backup_file::{SECRETS_KEY_NOTE, confirm_backup};
 pub use progress::ByteProgress;

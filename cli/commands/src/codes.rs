@@ -1,8 +1,7 @@
 //! The error codes of this crate. The comments become `docs/reference/errors.md`.
 
 pub use tenon_agent::codes::*;
-pub use tenon_fault::codes::*;
-pub use tenon_kubernetes_backend::codes::*;
+pub use tenon_protect::codes::*;
 
 pub const CLAIM_OTHER_PROJECT: &str = "claim/other-project"; // The local claim does not belong to the current project.
 pub const CLONE_AMBIGUOUS: &str = "clone/ambiguous"; // Several repositories of the cluster match the remote of the clone.
@@ -20,18 +19,12 @@ pub const INVALID_AMBIGUOUS_RUN: &str = "invalid/ambiguous-run"; // Runs of seve
 pub const INVALID_CLUSTER_OPTION: &str = "invalid/cluster-option"; // A cluster cannot obey an option on the command line.
 pub const INVALID_KUBECONFIG: &str = "invalid/kubeconfig"; // The kubeconfig cannot connect a ServiceAccount, for example because it has no token.
 pub const INVALID_RUN_NAME: &str = "invalid/run-name"; // The name of a repository's run lacks its repository or its number.
-pub const PROJECT_LINK: &str = "project/link"; // The path is a symbolic link, which Tenon does not follow.
-pub const PROJECT_OUTSIDE: &str = "project/outside"; // The path leads out of the project.
-pub const PROJECT_STATE: &str = "project/state"; // A Git repository tracks files in the state directory.
 pub const PROJECT_UNTRUSTED: &str = "project/untrusted"; // A file selects Kubernetes, which needs `--backend cluster` or `tenon trust`.
-pub const REPRODUCE_CHANGES: &str = "reproduce/changes"; // The changes in the checkout cannot be applied to the task's workspace.
 pub const REPRODUCE_IMAGE: &str = "reproduce/image"; // The task of a fork names an image for which the agent has recorded no digest.
 pub const REPRODUCE_SECRET: &str = "reproduce/secret"; // The task needs a Secret that `--secret` does not provide.
 pub const REPRODUCE_WORKSPACE: &str = "reproduce/workspace"; // A workspace of the task cannot be created on this machine.
 pub const SHELL_LOST: &str = "shell/lost"; // The shell ended unexpectedly.
 pub const SHELL_TERMINAL: &str = "shell/terminal"; // The terminal cannot be used.
-pub const UPLOAD_FILES: &str = "upload/files"; // Tenon cannot read the files of an upload, or they contain credentials that .tenonignore does not mention.
 pub const WATCH_FAILED: &str = "watch/failed"; // Files cannot be watched for changes.
 pub const WATCH_LIMIT: &str = "watch/limit"; // A limit of inotify is reached.
 pub const WATCH_RESOLVER: &str = "watch/resolver"; // A step could change the code of a custom resolver.
-pub const WORKSPACE_LINK: &str = "workspace/link"; // The directory of a workspace was replaced by a symbolic link.

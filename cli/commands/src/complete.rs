@@ -16,13 +16,13 @@ use clap_complete::engine::{
 };
 use clap_complete::env::Shells;
 use tenon_intake::{LoadedDocuments, check, task_names};
+use tenon_process::exit::{Exit, Failure};
 use tenon_proto::control::v1::{ListRunsRequest, Run};
 use tenon_reporter::pretty::is_terminal_control;
 use tenon_tekton::object::Object;
 
 use crate::args::Cli;
-use crate::exit::{Exit, Failure};
-use crate::{config, input, remote, runs};
+use crate::{config, remote, run_source};
 
 /// If a shell sets this environment variable, `tenon` prints completions instead of executing a
 /// command. The value is the name of the shell.
@@ -137,7 +137,7 @@ fn complete_path(arg: Arg) -> Arg {
 /// Returns the paths that begin with `word`. They only lead to the home directory if `word` does.
 fn find_paths(paths: &PathCompleter, word: &OsStr) -> Vec<CompletionCandidate> {
     let to_literal = |path: CompletionCandidate| {
-        let prefix = input::literal_prefix(path.get_value().as_ref());
+        let prefix = tenon_input::literal_prefix(path.get_value().as_ref());
         if word.is_empty() { path.add_prefix(prefix) } else { path }
     };
     paths.complete(word).into_iter().map(to_literal).collect()
@@ -170,10 +170,7 @@ fn parse_command_line() -> Option<ArgMatches> {
         std::env::args_os().skip_while(|word| word != "--").skip(1).collect();
     let files = config::read_config_files().unwrap_or_default();
     let command = config::apply_config(Cli::command(), &files).unwrap_or_else(|_| Cli::command());
-    input::feature_flags::without_reading_files(command)
-        .ignore_errors(true)
-        .try_get_matches_from(words)
-        .ok()
+    config::without_reading_files(command).ignore_errors(true).try_get_matches_from(words).ok()
 }
 
 /// Returns names from the pipeline files, such as those of tasks. Reads the files that the command
@@ -188,7 +185,7 @@ fn find_names(known: NameFinder) -> Vec<String> {
     let paths = of("file").chain(of("path"));
     // Standard input belongs to the user who is typing.
     let paths: Vec<PathBuf> = paths.filter(|path| path.as_os_str() != "-").cloned().collect();
-    let Ok(sources) = input::read_sources(&paths) else { return Vec::new() };
+    let Ok(sources) = tenon_input::read_sources(&paths) else { return Vec::new() };
     let flags = tenon_tekton::flags::FeatureFlags::default();
     let mut names = known(&check(&sources, &flags));
     // The shell prints the names and inserts them into the command line.
@@ -251,7 +248,7 @@ fn newest_runs() -> Option<Vec<(String, String)>> {
     let state_dir = line.get_one::<PathBuf>("state_dir").cloned();
     let state_dir = state_dir.unwrap_or_else(tenon_history::default_state_dir);
     let server = text("server").filter(|server| !server.trim().is_empty());
-    let runs = runs::open(server, &state_dir).ok()?;
+    let runs = run_source::open(server, &state_dir).ok()?;
     let runs = runs.list(ListRunsRequest::default(), Some(MAX_RUNS)).ok()?;
     let mut seen = std::collections::HashSet::new();
     let describe = |run: Run| {

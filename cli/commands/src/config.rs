@@ -11,6 +11,7 @@ mod describe;
 mod files;
 mod harmless_keys;
 mod linked_paths;
+mod option_paths;
 mod project_trust;
 mod validation;
 mod values;
@@ -18,10 +19,9 @@ mod values;
 use std::ffi::OsStr;
 
 use clap::{Arg, ArgAction, Command};
+use tenon_process::exit::Failure;
 use toml::de::DeTable;
 
-use crate::exit::Failure;
-use crate::input::project_config;
 use defaults::set_defaults;
 use project_trust::ProjectTrust;
 use validation::{check_keys, failure_at};
@@ -29,11 +29,9 @@ use validation::{check_keys, failure_at};
 pub use confinement::{accept_created_file, are_files_trusted, confine_workspaces};
 pub use defaults::find_invalid_variable;
 pub use describe::describe_options;
-pub use files::{
-    ConfigFile, explicit_config_file, read_config_files, read_project_run_keys,
-    replace_private_file, user_config_dir,
-};
-pub use linked_paths::{check_linked_paths, link_failure};
+pub use files::{ConfigFile, explicit_config_file, read_config_files, read_project_run_keys};
+pub use linked_paths::check_linked_paths;
+pub use option_paths::without_reading_files;
 pub use project_trust::{execute_trust, require_trust};
 
 /// The text that `tenon help-config` prints.
@@ -137,7 +135,7 @@ fn parse_file<'a>(command: &Command, file: &'a ConfigFile) -> Result<DeTable<'a>
         failure_at(&file.source, error.span().unwrap_or_default(), error.message(), None)
     });
     let mut table = table?.into_inner();
-    project_config::adjust_paths(command, &mut table, &file.source.name);
+    option_paths::adjust_paths(command, &mut table, &file.source.name);
     Ok(table)
 }
 

@@ -2,11 +2,12 @@
 
 use std::path::Path;
 
+use tenon_process::exit::{Exit, Failure};
+
 use crate::args::{
     BackupArgs, CoordinatorArgs, InitArgs, ListBackupsArgs, RecoverArgs, RestoreArgs,
     VerifyBackupArgs,
 };
-use crate::exit::{Exit, Failure};
 
 /// The handlers of the commands that need the coordinator implementation. The main program injects
 /// them, so that this crate and the coordinator's crates compile in parallel.

@@ -3,11 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use tenon_forge::{hide_possible_credentials, remove_credentials, to_web_url};
+use tenon_input::pipelines_as_code::{CheckoutChanges, ProjectGit, find_working_tree};
+use tenon_process::exit::{Exit, Failure};
 use tenon_proto::control::v1::Repository;
 
 use crate::codes;
-use crate::exit::{Exit, Failure};
-use crate::pipelines_as_code::{CheckoutChanges, ProjectGit, find_working_tree};
 
 /// The maximum number of remotes that are examined.
 const MAX_REMOTES: usize = 20;

@@ -5,15 +5,15 @@ use std::fs;
 use std::path::Path;
 
 use serde::Serialize;
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::{runtime, terminal};
+use tenon_protect::{ProtectionStore, disk_usage};
 use tenon_reporter::pretty::{Paint, format_size};
 use tenon_task::backend::BackendOptions;
 
 use crate::args::{DoctorArgs, KubeArgs};
-use crate::exit::{Exit, Failure};
-use crate::inspect::print_output;
-use crate::protect::{ProtectionStore, disk_usage};
-use crate::remote::{check_connections, runtime};
-use crate::terminal;
+use crate::output::print_output;
+use crate::remote::check_connections;
 
 /// The column of the output in which the message of each check starts.
 const MESSAGE_COLUMN: usize = 20;

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use serde_json::Value;
 use tenon_history::StoredEvent;
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::terminal;
 use tenon_proto::control::v1::SubscribeRequest;
 use tenon_query::event_filter::EventFilter;
 use tenon_reporter::filter::Filter;
@@ -12,10 +14,8 @@ use tenon_reporter::json::JsonLineWriter;
 use tenon_reporter::pretty::{Paint, Style, pad, truncate};
 
 use crate::args::{EventStart, EventsArgs, EventsOutput};
-use crate::exit::{Exit, Failure};
-use crate::logs::parse_kinds;
-use crate::runs::{RunEvents, RunSource};
-use crate::terminal;
+use crate::event_kinds::parse_kinds;
+use crate::run_source::{RunEvents, RunSource};
 
 pub fn print_events(runs: &dyn RunSource, args: &EventsArgs) -> Result<Exit, Failure> {
     parse_kinds(&args.kind)?;

@@ -1,10 +1,10 @@
 //! The command `tenon executors`: lists the programs that execute custom tasks of a cluster.
 
+use tenon_process::exit::{Exit, Failure};
 use tenon_proto::control::v1::{Executor, ListExecutorsRequest};
 
 use crate::args::ExecutorsCommand;
-use crate::exit::{Exit, Failure};
-use crate::inspect::{format_table, print_output};
+use crate::output::{format_table, print_output};
 use crate::remote;
 
 /// Executes a subcommand of `tenon executors`.

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use tenon_engine::Kind;
 use tenon_engine::event::{Event, Status};
+use tenon_process::exit::Failure;
 use tenon_proto::control::v1::Run;
 use tenon_reporter::filter::Filter;
 
-use crate::exit::Failure;
-use crate::runs::{EventQuery, RunSource};
+use crate::run_source::{EventQuery, RunSource};
 
 /// A task that has failed in its last attempt.
 pub struct FailedTask {

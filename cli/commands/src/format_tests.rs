@@ -7,9 +7,8 @@ mod check;
 fn files_of_released_formats_lose_nothing() {
     check::assert_nothing_is_lost(&[
         ("dev-cluster", check::rewrite::<crate::dev::Fleet>),
-        ("local-cancel", check::rewrite::<crate::runs::cancel::CancelRequest>),
-        ("local-decision", check::rewrite::<crate::runs::approval::ApprovalDecision>),
-        ("local-request", check::rewrite::<crate::runs::rerun::StoredRequest>),
-        ("local-saved-directories", check::rewrite::<crate::protect::Record>),
+        ("local-cancel", check::rewrite::<crate::run_source::CancelRequest>),
+        ("local-decision", check::rewrite::<crate::run_source::ApprovalDecision>),
+        ("local-request", check::rewrite::<crate::stored_request::StoredRequest>),
     ]);
 }

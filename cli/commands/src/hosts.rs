@@ -1,14 +1,14 @@
 //! The command `tenon hosts`: manages the lists of hosts that operators set.
 
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::terminal;
 use tenon_proto::control::v1::{
     HostList, ListHostListsRequest, RemoveHostListRequest, SetHostListRequest,
 };
 
 use crate::args::{HostListSelector, HostsCommand};
-use crate::exit::{Exit, Failure};
-use crate::inspect::{format_table, print_output};
+use crate::output::{format_table, print_output};
 use crate::remote::{self, Remote};
-use crate::terminal;
 
 /// Executes a subcommand of `tenon hosts`.
 pub fn hosts(command: &HostsCommand, server: Option<&str>) -> Result<Exit, Failure> {

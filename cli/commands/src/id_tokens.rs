@@ -4,14 +4,15 @@ use std::fs;
 use std::path::Path;
 
 use tenon_confined::ConfinedDir;
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::terminal;
 use tenon_proto::control::v1::{
     GetIssuerRequest, IdTokenIssuer, IdTokenKey, RotateIssuerKeyRequest, SetIssuerRequest,
 };
 
 use crate::args::IdTokensCommand;
-use crate::exit::{Exit, Failure};
-use crate::inspect::{format_table, print_output};
-use crate::{input, remote, terminal};
+use crate::output::{format_table, print_output};
+use crate::remote;
 
 const ENABLE_HINT: &str = "enable them with: tenon id-tokens set --issuer URL";
 
@@ -50,7 +51,7 @@ pub fn id_tokens(command: &IdTokensCommand, server: Option<&str>) -> Result<Exit
 }
 
 fn read_key(path: &Path) -> Result<String, Failure> {
-    let problem = match input::read_text(path) {
+    let problem = match tenon_input::read_text(path) {
         Ok(pem) if !pem.is_empty() => return Ok(pem),
         Ok(_) => "the file is empty".to_owned(),
         Err(error) => error.to_string(),

@@ -1,23 +1,23 @@
-//! The commands `tenon validate`, `tenon list` and `tenon version`. Also contains the functions
-//! with which all commands print JSON, YAML and tables.
+//! The commands `tenon validate`, `tenon list` and `tenon version`.
 
 use std::path::Path;
 
 use serde::Serialize;
 use serde_json::{Value, json};
+use tenon_input::{pipelines_as_code, references};
+use tenon_installation::{Installation, Planner, Plans};
 use tenon_intake::FetchedReferencesByKey;
 use tenon_intake::as_code::{check_schedules, find_misspelt_triggers};
-use tenon_reporter::pretty::{Paint, pad, truncate, width};
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::terminal;
+use tenon_reporter::pretty::Paint;
 use tenon_tekton::load::Diagnostic;
 use tenon_tekton::object::Object;
 use tenon_tekton::v1::{ParamSpec, ParamValue};
-use tenon_tekton::yaml_out::to_yaml;
 use tenon_triggers::TriggerFiles;
 
 use crate::args::{ListArgs, Output, ValidateArgs, VersionArgs};
-use crate::exit::{Exit, Failure};
-use crate::installation::{Installation, Planner, Plans};
-use crate::{input, installation, pipelines_as_code, references, terminal};
+use crate::output::{format_table, print_output};
 
 /// An error or warning in the output of `tenon validate -o json`.
 #[derive(Serialize)]
@@ -51,33 +51,20 @@ impl<'a> DiagnosticEntry<'a> {
     }
 }
 
-/// Prints the result of a command in the format that the user has selected: `value` as JSON or
-/// YAML, or the text that `pretty` returns.
-pub fn print_output(
-    output: Output,
-    value: &impl Serialize,
-    pretty: impl FnOnce() -> String,
-) -> Result<(), Failure> {
-    match output {
-        Output::Pretty => terminal::print(&pretty()),
-        Output::Json => terminal::print_data(&terminal::to_json(value)?).map(drop),
-        Output::Yaml => terminal::print_data(&to_yaml(value)).map(drop),
-    }
-}
-
 /// Executes the command `tenon validate`.
 pub fn validate(args: &ValidateArgs, state_dir: &Path) -> Result<Exit, Failure> {
-    let sources = input::read_sources(&args.files.file)?;
+    let sources = tenon_input::read_sources(&args.files.file)?;
     let free_text = tenon_intake::as_code::find_free_text_in_code(&sources);
     let checkout = pipelines_as_code::LazyCheckout::containing(&sources);
     let sources = pipelines_as_code::fill_placeholders(sources, &checkout);
-    let flags = input::feature_flags::parse_flags(&args.files.feature_flag)?;
-    let has_policies = !input::feature_flags::read_policies(&sources)?.is_empty();
+    let flags = tenon_input::feature_flags::parse_flags(&args.files.feature_flag)?;
+    let resolvers = args.resolvers.to_options();
+    let has_policies = !tenon_input::feature_flags::read_policies(&sources)?.is_empty();
     let triggers = TriggerFiles::load(&sources);
     let others = triggers.remove_from(&sources);
     let mut input =
-        pipelines_as_code::check_files(others, &checkout, &flags, &args.resolvers, state_dir)?;
-    let template_warnings = installation::check_templates(&triggers, &flags);
+        pipelines_as_code::check_files(others, &checkout, &flags, &resolvers, state_dir)?;
+    let template_warnings = tenon_installation::check_templates(&triggers, &flags);
     input.diagnostics.extend(free_text);
     input.diagnostics.extend(check_schedules(&input.bundle.documents, tenon_schedule::check_cron));
     for error in find_misspelt_triggers(&input.bundle.documents) {
@@ -98,8 +85,7 @@ pub fn validate(args: &ValidateArgs, state_dir: &Path) -> Result<Exit, Failure> 
     let mut fetched = FetchedReferencesByKey::new();
     if valid {
         let missing;
-        (missing, fetched) =
-            references::check_references(&input, &flags, &args.resolvers, state_dir)?;
+        (missing, fetched) = references::check_references(&input, &flags, &resolvers, state_dir)?;
         input.diagnostics.extend(missing);
     }
     let files = Installation::read(&sources, &args.files.file, args.namespace.as_deref());
@@ -107,11 +93,12 @@ pub fn validate(args: &ValidateArgs, state_dir: &Path) -> Result<Exit, Failure> 
     let mut report = None;
     if files.needs_report() {
         let plans = plan();
-        input.diagnostics.extend(installation::refusal_warnings(&triggers, &plans));
-        report = Some(installation::analyse(&files, &input, &template_warnings, &plans));
-    } else if valid && installation::may_require_objects(&sources) {
-        let (claims, _lock) = crate::claims::claim_directories(state_dir)?;
-        let missing = installation::find_required_objects(&files, &input.bundle, &plan(), &claims);
+        input.diagnostics.extend(tenon_installation::refusal_warnings(&triggers, &plans));
+        report = Some(tenon_installation::analyse(&files, &input, &template_warnings, &plans));
+    } else if valid && tenon_installation::may_require_objects(&sources) {
+        let (claims, _lock) = crate::local_claims::claim_directories(state_dir)?;
+        let missing =
+            tenon_installation::find_required_objects(&files, &input.bundle, &plan(), &claims);
         input.diagnostics.extend(missing);
     }
     let of = |severity: &'static str| -> Vec<DiagnosticEntry<'_>> {
@@ -156,17 +143,17 @@ pub fn validate(args: &ValidateArgs, state_dir: &Path) -> Result<Exit, Failure> 
         if report.is_none() {
             return Err(failure);
         }
-        crate::print_failure(&failure);
+        tenon_process::exit::print_failure(&failure);
         print_output(args.output, &value, render_report).map(|()| failure.exit)
     };
     if count == 0 && valid && !has_policies {
-        input::reject_errors(&input)?;
+        tenon_input::reject_errors(&input)?;
         return fail(Failure::new(
             Exit::Usage,
             "nothing to validate: the files contain no objects",
         ));
     }
-    if let Err(failure) = input::reject_errors(&input) {
+    if let Err(failure) = tenon_input::reject_errors(&input) {
         if args.output == Output::Pretty {
             return fail(failure);
         }
@@ -182,7 +169,7 @@ pub fn validate(args: &ValidateArgs, state_dir: &Path) -> Result<Exit, Failure> 
 
 /// Executes the command `tenon list`.
 pub fn list(args: &ListArgs) -> Result<Exit, Failure> {
-    let bundle = input::load_valid(&args.files)?;
+    let bundle = tenon_input::load_valid(&args.files.file, &args.files.feature_flag)?;
     let mut rows = Vec::new();
     let mut values = Vec::new();
     for document in &bundle.documents {
@@ -233,46 +220,6 @@ fn declared_inputs(object: &Object) -> (Vec<ParamSpec>, Vec<String>) {
         _ => return (Vec::new(), Vec::new()),
     };
     (params.clone(), workspaces)
-}
-
-/// Formats a table, without columns that are empty in all rows. On a terminal, the last column is
-/// cut so that each row fits on one line. In a pipe or a file, nothing is cut. Line breaks in cells
-/// are escaped.
-pub fn format_table<const N: usize>(heading: &[&str; N], rows: &[[String; N]]) -> String {
-    let said: Vec<usize> = (0..N)
-        .filter(|&at| rows.is_empty() || rows.iter().any(|row| !row[at].is_empty()))
-        .collect();
-    let columns = terminal::size().columns;
-    let style = terminal::stdout_style();
-    let most = if columns == usize::MAX { columns } else { 48 };
-    let mut widths = heading.map(width);
-    for row in rows {
-        for (widest, cell) in widths.iter_mut().zip(row) {
-            *widest = (*widest).max(width(cell)).min(most);
-        }
-    }
-    let last = said.last().copied().unwrap_or_default();
-    let used: usize = said.iter().filter(|&&at| at != last).map(|&at| widths[at] + 2).sum();
-    let rest = columns.saturating_sub(used).max(5);
-    let line = |cells: [&str; N]| {
-        let mut text = String::new();
-        for &at in &said {
-            if at == last {
-                text.push_str(&truncate(cells[at], rest));
-            } else {
-                text.push_str(&pad(cells[at], widths[at]));
-                text.push_str("  ");
-            }
-        }
-        text.truncate(text.trim_end().len());
-        text
-    };
-    let mut out = style.paint(Paint::BOLD, &line(*heading)) + "\n";
-    for row in rows {
-        out.push_str(&line(std::array::from_fn(|position| row[position].as_str())));
-        out.push('\n');
-    }
-    out
 }
 
 /// Executes the command `tenon version`.

@@ -6,6 +6,8 @@ use std::time::Duration;
 use tenon_agent::Coordinators;
 use tenon_client::{Access, Client, Options};
 use tenon_engine::Time;
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::terminal;
 use tenon_proto::control::v1::{
     AddMemberRequest, JoinRequest, JoinResponse, RenewRequest, WhoAmIRequest,
 };
@@ -13,8 +15,7 @@ use tenon_trust::{
     Certificate, Identity, SharedIdentity, SigningRequest, Subject, Token, TokenKind, files,
 };
 
-use crate::exit::{Exit, Failure};
-use crate::{codes, terminal};
+use crate::codes;
 
 /// The delay before retrying a failed request to join the cluster. Certificate renewals wait up
 /// to 30 times as long.
@@ -26,16 +27,6 @@ const REJOIN_HINT: &str = "create a new token with `tenon tokens join`, and star
                           (TENON_AGENT_JOIN)";
 /// How often the agent checks whether its certificate needs renewal.
 const CHECK_INTERVAL: Duration = Duration::from_secs(3600);
-
-impl From<tenon_trust::Error> for Failure {
-    fn from(error: tenon_trust::Error) -> Failure {
-        let exit = match error.code() {
-            codes::STATE_IO => Exit::Environment,
-            _ => Exit::Usage,
-        };
-        Failure::new(exit, format!("{error} [{}]", error.code()))
-    }
-}
 
 /// The certificate with which an agent authenticates itself.
 pub struct AgentIdentity {

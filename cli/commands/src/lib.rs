@@ -1,15 +1,21 @@
 //! The commands of `tenon`: each one parses its arguments, calls the crate that does the work, and
 //! prints the result.
 //!
+//! A module is either a command or a part that commands share, such as `remote`, `run_source` and
+//! `output`. The shared parts never use a command.
+//!
 //! stdout only contains the result of a command. Notes and errors go to stderr.
 
 mod age;
 mod agent;
+mod agent_labels;
 mod agents;
 pub mod args;
 mod artifacts;
 mod audit;
+mod backend;
 mod badges;
+mod cache;
 mod claims;
 pub mod cluster;
 pub mod codes;
@@ -19,59 +25,61 @@ mod coordinators;
 mod current_clone;
 mod dev;
 mod doctor;
+mod event_kinds;
 mod events;
 mod executors;
-pub mod exit;
 mod failed_steps;
+mod forge_credentials;
 #[cfg(test)]
 mod format_tests;
+mod grants;
 mod graph;
 mod hosts;
 mod id_tokens;
 mod images;
-mod input;
 mod inspect;
-mod installation;
 pub mod joining;
 mod k3d;
 mod kubeconfig;
 mod listeners;
+mod local_claims;
 pub mod log;
 mod log_lines;
 mod login;
 mod logs;
-pub mod machine;
 pub mod notify;
 mod orgs;
 mod other_tools;
+pub mod output;
 mod pages;
 mod people;
-mod pipelines_as_code;
 mod policy;
 mod pools;
+mod private_files;
 mod project;
-mod protect;
 mod quotas;
-mod random;
-pub mod references;
 pub mod remote;
 mod repos;
 mod retention;
 mod reviews;
 mod run;
+mod run_request;
+mod run_source;
 mod runs;
 mod schedules;
 mod secrets;
 pub mod secrets_key;
 mod service_accounts;
 mod shell;
-pub mod signals;
 mod sinks;
+mod started_run;
 mod status;
+mod step_shell;
 mod steps;
+mod stored_request;
 mod task_names;
-pub mod terminal;
 mod test_reports;
+mod times;
 mod trends;
 mod trust;
 mod usage_errors;
@@ -81,12 +89,12 @@ use std::process::ExitCode;
 use clap::parser::ValueSource;
 use clap::{CommandFactory, FromArgMatches, Parser};
 use tenon_client::proxy::{DIRECT, ProxySettings};
+use tenon_process::exit::{Exit, Failure, print_failure};
+use tenon_process::terminal;
 
 use args::{Cli, Command, CommandLineOptions, GuardArgs, RunArgs};
-use exit::{Exit, Failure};
 
 pub use coordinators::CoordinatorCommands;
-pub use inspect::{format_table, print_output};
 
 /// Executes the command that the user has typed, and returns the exit code of the process.
 /// `coordinators` contains the commands that need the code of a coordinator.
@@ -127,7 +135,7 @@ fn execute(coordinators: &CoordinatorCommands) -> Result<Exit, Failure> {
     if first == "run" && arguments.all(|argument| argument != "--help") {
         command = command.mut_subcommand("run", args::summarize_run_help);
     }
-    let unread = input::feature_flags::without_reading_files(command.clone()).try_get_matches();
+    let unread = config::without_reading_files(command.clone()).try_get_matches();
     if let Ok(matches) = &unread {
         config::check_linked_paths(&all_commands, matches, &files)?;
     }
@@ -148,7 +156,7 @@ fn execute(coordinators: &CoordinatorCommands) -> Result<Exit, Failure> {
     let state_dir = std::path::absolute(&state_dir).map_err(|error| {
         Failure::new(Exit::Usage, format!("--state-dir {}: {error}", state_dir.display()))
     })?;
-    protect::reject_committed_state(&state_dir)?;
+    tenon_protect::reject_committed_state(&state_dir)?;
     let server = login::select_server(&cli, &state_dir)?;
     let server = server.as_deref();
     remote::set_access(cli.token.as_deref(), cli.ca.as_deref(), server)?;
@@ -208,12 +216,14 @@ fn execute(coordinators: &CoordinatorCommands) -> Result<Exit, Failure> {
             logs::execute_logs(&args, server, &state_dir, is_typed(&matches, "run"))
         }
         Command::Tests(args) => {
-            test_reports::tests(&*runs::open(server, &state_dir)?, &args.command)
+            test_reports::tests(&*run_source::open(server, &state_dir)?, &args.command)
         }
         Command::Trends(args) => trends::trends(&args, server),
         Command::Badges(args) => badges::badges(&args.command, server),
         Command::Shell(args) => shell::execute_shell(&args, server, &state_dir),
-        Command::Events(args) => events::print_events(&*runs::open(server, &state_dir)?, &args),
+        Command::Events(args) => {
+            events::print_events(&*run_source::open(server, &state_dir)?, &args)
+        }
         Command::Coordinator(args) => (coordinators.run)(&args, server, &state_dir),
         Command::Agent(args) if args.print_config => {
             terminal::print_data(&config::describe_options(&command, &matches, "agent", &files))
@@ -230,7 +240,7 @@ fn execute(coordinators: &CoordinatorCommands) -> Result<Exit, Failure> {
         Command::Quotas(args) => quotas::quotas(&args.command, server),
         Command::Sinks(args) => sinks::sinks(&args.command, server),
         Command::Steps(args) => steps::steps(&args.command),
-        Command::Cache(args) => references::cache::cache(&args.command, &state_dir, server),
+        Command::Cache(args) => cache::cache(&args.command, &state_dir, server),
         Command::Images(args) => images::images(&args.command, &state_dir),
         Command::Repos(args) => repos::repos(&args.command, server).map_err(Failure::wrapped),
         Command::Orgs(args) => orgs::orgs(&args.command, server).map_err(Failure::wrapped),
@@ -282,7 +292,7 @@ fn parse_run_options(
     let invalid = |error| usage_errors::parse_failure(&error);
     let command = config::configure_subcommand(all_commands, "run".as_ref(), files)?;
     let words = || ["tenon", "run"].into_iter().chain(options.iter().map(String::as_str));
-    let unread = input::feature_flags::without_reading_files(command.clone());
+    let unread = config::without_reading_files(command.clone());
     config::check_linked_paths(
         all_commands,
         &unread.try_get_matches_from(words()).map_err(invalid)?,
@@ -317,23 +327,4 @@ fn parse_run_options(
         None => config::confine_workspaces(&mut args, all_commands, files)?,
     }
     Ok(args)
-}
-
-/// Prints an error and the suggestion for solving it. All commands report their errors with this
-/// function.
-pub(crate) fn print_failure(failure: &Failure) {
-    if !failure.message.is_empty() {
-        let style = terminal::stderr_style();
-        let text = match failure.located {
-            true => failure.message.clone(),
-            false => {
-                let error = style.paint(tenon_reporter::pretty::Paint::BAD, "error:");
-                format!("{error} {}", failure.message)
-            }
-        };
-        terminal::remark(&text);
-    }
-    if let Some(hint) = &failure.hint {
-        terminal::remark(&format!("  hint: {hint}"));
-    }
 }

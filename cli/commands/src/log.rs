@@ -1,12 +1,11 @@
 //! Configures the log output of coordinators and agents, which goes to stderr.
 
 use clap::ValueEnum;
+use tenon_process::terminal::ErrorOutput;
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::fmt;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
-
-use crate::terminal::ErrorOutput;
 
 /// The minimum severity of log messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

@@ -1,15 +1,15 @@
 //! The flags `--lines`, `--around` and `--search` of `tenon logs`, which select log lines by number
 //! or text.
 
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::terminal;
 use tenon_proto::control::v1::{
     LogHit, LogLine, LogPlace, ReadLogRequest, Run, SearchLogsRequest, SearchLogsResponse,
 };
 use tenon_reporter::pretty::{Paint, TerminalText, remove_control_characters, task_paint};
 
 use crate::args::{EventsOutput, LogsArgs};
-use crate::exit::{Exit, Failure};
-use crate::runs::RunSource;
-use crate::terminal;
+use crate::run_source::RunSource;
 
 /// The number of log lines that one request fetches.
 const PAGE_SIZE: u32 = 5000;

@@ -3,38 +3,22 @@
 
 use std::path::Path;
 
-use tenon_engine::{Kind, Time};
-use tenon_intake::did_you_mean;
+use tenon_engine::Kind;
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::terminal;
 use tenon_proto::control::v1::Run;
-use tenon_reporter::filter::{Filter, parse_kind};
-use tenon_reporter::follow::{EventDisplay, FollowResult, Screen, Terminal};
+use tenon_reporter::filter::Filter;
+use tenon_reporter::follow::{EventDisplay, FollowResult, Screen};
 use tenon_reporter::json::JsonLineWriter;
-use tenon_reporter::pretty::{Options, Size};
+use tenon_reporter::pretty::Options;
 
 use crate::args::{EventsOutput, LogStart, LogsArgs};
-use crate::exit::{Exit, Failure};
+use crate::event_kinds::parse_kinds;
 use crate::failed_steps::find_failed_tasks;
-use crate::runs::{EventQuery, EventRecipient, RunSource, is_in_progress};
+use crate::output::StaticTerminal;
+use crate::run_source::{EventQuery, EventRecipient, RunSource, is_in_progress};
 use crate::task_names::{TASK_EVENT_KINDS, TaskNames};
-use crate::{log_lines, status, terminal};
-
-/// The properties of the terminal, for output that is printed once and not updated later.
-pub struct StaticTerminal;
-
-impl Terminal for StaticTerminal {
-    fn size(&self) -> Size {
-        terminal::size()
-    }
-
-    fn now(&self) -> Time {
-        terminal::now()
-    }
-}
-
-/// The names of all kinds of events, separated by spaces.
-pub const EVENT_KINDS: &str = "run-queued run-start run-end task-queued task-start task-retry task-lost task-end task-skip \
-    task-message step-start step-log step-end sidecar-start sidecar-log sidecar-end resolver-start resolver-end agent-up agent-down \
-    agent-ready agent-not-ready leader-change error debug";
+use crate::{log_lines, status};
 
 /// Executes `tenon logs`. `is_run_typed` says whether the command line names a run.
 pub fn execute_logs(
@@ -53,7 +37,7 @@ pub fn execute_logs(
             ),
         }
     }
-    let runs = &*crate::runs::open(server, state_dir)?;
+    let runs = &*crate::run_source::open(server, state_dir)?;
     for text in &selected {
         let run = runs.find(text)?;
         if log_lines::selects_lines(args) {
@@ -154,16 +138,4 @@ fn print_events(
         terminal::note("the run was interrupted, so its log is incomplete");
     }
     Ok(())
-}
-
-/// Converts names such as `run-start` to kinds of events. Fails if a name is unknown.
-pub fn parse_kinds(names: &[String]) -> Result<Vec<Kind>, Failure> {
-    let parse = |name: &str| {
-        parse_kind(name).ok_or_else(|| {
-            let help = did_you_mean(name, &EVENT_KINDS.split(' ').collect::<Vec<_>>());
-            Failure::new(Exit::Usage, format!("--kind {name}: unknown event kind"))
-                .hint(help.unwrap_or_else(|| format!("kinds: {}", EVENT_KINDS.replace(' ', ", "))))
-        })
-    };
-    names.iter().flat_map(|kinds| kinds.split(',')).map(parse).collect()
 }

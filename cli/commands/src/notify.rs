@@ -15,6 +15,6 @@ pub fn ready() {
     let sent =
         address.and_then(|address| UnixDatagram::unbound()?.send_to_addr(b"READY=1", &address));
     if let Err(error) = sent {
-        crate::terminal::note(&format!("cannot notify the service manager: {error}"));
+        tenon_process::terminal::note(&format!("cannot notify the service manager: {error}"));
     }
 }

@@ -3,17 +3,17 @@
 use std::time::{Duration, Instant};
 
 use tenon_client::Client;
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::terminal::{self, wrap_after};
 use tenon_proto::control::v1::{
     AddConnectionRequest, Connection, GetConnectionRequest, ListConnectionsRequest,
     RemoveConnectionRequest,
 };
 
 use crate::args::{OrgsCommand, OrgsRemoveArgs, OrgsSettings};
-use crate::exit::{Exit, Failure};
-use crate::inspect::{format_table, print_output};
+use crate::forge_credentials::{read_file, read_secret, read_token};
+use crate::output::{format_table, print_output};
 use crate::remote::{needs_cluster, with_cluster};
-use crate::repos::{read_file, read_secret, read_token};
-use crate::terminal::{self, wrap_after};
 
 /// The timeout for a request that can change every repository of a connection.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(300);

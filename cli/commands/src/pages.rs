@@ -5,10 +5,11 @@ use std::path::Path;
 
 use clap::{Command, CommandFactory};
 use tenon_confined::ConfinedDir;
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::terminal;
 
 use crate::args::{Cli, CompletionsArgs, ManArgs};
-use crate::exit::{Exit, Failure};
-use crate::{complete, terminal};
+use crate::complete;
 
 /// Executes `tenon completions`, which prints the completion script for a shell.
 pub fn completions(args: &CompletionsArgs) -> Result<Exit, Failure> {

@@ -3,15 +3,16 @@
 use std::io::IsTerminal;
 
 use serde_json::{Value, json};
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::terminal;
 use tenon_proto::control::v1::{ListPeopleRequest, Person, RevokePersonRequest};
 use tenon_signin::{Claims, Config, ProviderConfig};
 
 use crate::args::{PeopleCommand, TestRulesArgs};
-use crate::exit::{Exit, Failure};
-use crate::inspect::{format_table, print_output};
+use crate::grants::{format_grants, role_grant};
+use crate::output::{format_table, print_output};
 use crate::remote::{needs_cluster, with_cluster};
-use crate::trust::{format_grants, format_minute, role_grant};
-use crate::{input, terminal};
+use crate::times::format_minute;
 
 /// Executes a subcommand of `tenon people`.
 pub fn people(command: &PeopleCommand, server: Option<&str>) -> Result<Exit, Failure> {
@@ -87,7 +88,7 @@ fn read_claims(args: &TestRulesArgs) -> Result<Claims, Failure> {
         terminal::note("paste the claims as JSON, and then press Ctrl-D");
     }
     let (source, text) = match &args.claims {
-        Some(path) => (path.display().to_string(), input::read_text(path)),
+        Some(path) => (path.display().to_string(), tenon_input::read_text(path)),
         None => ("stdin".to_owned(), std::io::read_to_string(std::io::stdin())),
     };
     let text =

@@ -1,20 +1,21 @@
 //! Creates the policy that defines what tasks may access on this machine, from the `--allow-*`
 //! flags.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use tenon_docker_backend::endpoint::{Endpoint, endpoint};
-use tenon_engine::RunId;
 use tenon_engine::command::RunObject;
+use tenon_engine::{RunId, Submission};
+use tenon_input::find_root;
 use tenon_intake::local_directories;
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::machine;
+use tenon_protect::{copies_directory, find_uncopied_directory};
 use tenon_task::policy::{Policy, is_capability};
 use tenon_tekton::pod::HostPermission;
 
 use crate::args::{BackendChoice, PolicyArgs};
-use crate::exit::{Exit, Failure};
-use crate::input::find_root;
-use crate::machine;
-use crate::protect::copies_directory;
 
 /// Creates the policy for what tasks may access on this machine. Error messages suggest flags of
 /// `command` for granting more access.
@@ -100,6 +101,20 @@ pub fn add_workspaces(policy: &mut Policy, state_dir: &Path, id: RunId, run: &Ru
     let outermost = |path: &PathBuf| path.ancestors().filter_map(find_root).min();
     policy.project_directories.extend(protected.filter_map(outermost));
     policy.workspace_directories.extend(directories);
+}
+
+/// Returns the directories that the user has bound with `-w`, and that steps may therefore mount.
+///
+/// The paths come from the prepared run, which has been checked. Resolving the options again could
+/// give other paths.
+pub fn granted_directories(
+    workspaces: &[String],
+    submission: &Submission,
+) -> impl Iterator<Item = String> {
+    let names = workspaces.iter().filter_map(|workspace| Some(workspace.split_once('=')?.0));
+    let names: BTreeSet<&str> = names.collect();
+    let paths = names.into_iter().filter_map(|name| find_uncopied_directory(submission, name));
+    paths.map(|path| path.to_string_lossy().into_owned())
 }
 
 #[cfg(test)]

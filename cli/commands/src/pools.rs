@@ -1,6 +1,8 @@
 //! The command `tenon pools`: manages the tokens of agent pools, and shows the demand for agents.
 
 use tenon_client::Client;
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::terminal;
 use tenon_proto::control::v1::{
     CreatePoolTokenRequest, Demand, GetDemandRequest, ListPoolTokensRequest, PoolTokenInfo,
     RevokePoolTokensRequest,
@@ -8,12 +10,10 @@ use tenon_proto::control::v1::{
 use tenon_reporter::pretty::format_size;
 use tenon_trust::POOL_LABEL;
 
-use crate::agents::format_labels;
+use crate::agent_labels::format_labels;
 use crate::args::{PoolsCommand, PoolsCreateArgs, PoolsDemandArgs};
-use crate::exit::{Exit, Failure};
-use crate::inspect::{format_table, print_output};
+use crate::output::{format_table, print_output};
 use crate::remote::{needs_cluster, with_cluster};
-use crate::terminal;
 
 /// Executes a subcommand of `tenon pools`.
 pub fn pools(command: &PoolsCommand, server: Option<&str>) -> Result<Exit, Failure> {

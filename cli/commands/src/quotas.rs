@@ -1,15 +1,15 @@
 //! The command `tenon quotas`: manages the quotas of namespaces, and shows their usage over time.
 
 use tenon_engine::plan::quota::QuotaResource;
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::terminal;
 use tenon_proto::control::v1::{
     GetUsageRequest, ListQuotasRequest, NamespaceUsage, Quota, RemoveQuotaRequest, SetQuotaRequest,
 };
 
 use crate::args::{QuotasCommand, QuotasSetArgs};
-use crate::exit::{Exit, Failure};
-use crate::inspect::{format_table, print_output};
+use crate::output::{format_table, print_output};
 use crate::remote::{self, Remote};
-use crate::terminal;
 
 /// Executes a subcommand of `tenon quotas`.
 pub fn quotas(command: &QuotasCommand, server: Option<&str>) -> Result<Exit, Failure> {

@@ -3,12 +3,12 @@
 
 mod access;
 mod connect;
-pub mod start;
-
-use std::path::Path;
+mod start;
 
 use serde::Serialize;
 use tenon_client::Client;
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::terminal::{self, wrap_after};
 use tenon_proto::control::v1::{
     AddRepositoryRequest, ConnectRepositoryResponse, Delivery, GetRepositoryRequest,
     ListDeliveriesRequest, ListRepositoriesRequest, RemoveRepositoryRequest, RepeatDeliveryRequest,
@@ -17,11 +17,12 @@ use tenon_proto::control::v1::{
 use tenon_reporter::pretty::escape_controls;
 
 use crate::args::{Output, ReposAddArgs, ReposCommand, ReposDeliveriesArgs};
-use crate::exit::{Exit, Failure};
-use crate::inspect::{format_table, print_output};
+use crate::forge_credentials::{read_file, read_secret, read_token};
+use crate::output::{format_table, print_output};
 use crate::remote::{needs_cluster, with_cluster};
-use crate::terminal::wrap_after;
-use crate::{codes, input, reviews, terminal};
+use crate::started_run::{parse_params, with_server_timeout};
+use crate::times::format_time_ago;
+use crate::{codes, reviews};
 
 /// The output of `tenon repos add` for programs.
 #[derive(Serialize)]
@@ -58,7 +59,7 @@ async fn execute(client: &Client, command: &ReposCommand) -> Result<Exit, Failur
         }
         ReposCommand::Test(args) => {
             let name = args.name.clone();
-            let client = client.with_time(connect::SERVER_TIMEOUT, connect::SERVER_TIMEOUT);
+            let client = with_server_timeout(client);
             let checks = client.test_repository(TestRepositoryRequest { name }).await?.checks;
             print_output(args.output, &checks, || {
                 format_checks(&checks, terminal::size().columns)
@@ -124,7 +125,7 @@ async fn add_repository(client: &Client, args: &ReposAddArgs) -> Result<(), Fail
         api: own(&args.api),
         poll: own(&args.poll),
         status_name: own(&args.status_name),
-        params: start::parse_params(&args.param)?,
+        params: parse_params(&args.param)?,
         public: (args.public || args.private).then_some(args.public),
         app: own(&args.github_app.app),
         app_key: args
@@ -205,43 +206,6 @@ fn print_update_notes(before: &Repository, after: &Repository, args: &ReposAddAr
             after.fork_secrets.join(", ")
         ));
     }
-}
-
-/// Reads a token from the file of the option `FLAG-file`, or from the variable of `FLAG-env`.
-pub fn read_token(
-    flag: &str,
-    file: Option<&Path>,
-    variable: Option<&str>,
-) -> Result<Option<String>, Failure> {
-    if let Some(file) = file {
-        return read_secret(&format!("{flag}-file"), file).map(Some);
-    }
-    let read = |name: &str| {
-        std::env::var(name).map_err(|_| {
-            let message = format!("{flag}-env {name}: the environment variable is not set");
-            Failure::new(Exit::Usage, message)
-        })
-    };
-    variable.map(read).transpose()
-}
-
-/// Reads a file that the user has selected with a flag, or stdin if the path is `-`.
-pub fn read_file(flag: &str, file: &Path) -> Result<String, Failure> {
-    input::read_text(file).map_err(|error| option_failure(flag, file, &error.to_string()))
-}
-
-/// Reads a secret from a file that the user has selected with a flag. The file must contain a
-/// single word.
-pub fn read_secret(flag: &str, file: &Path) -> Result<String, Failure> {
-    let text = read_file(flag, file)?.trim().to_owned();
-    match text.is_empty() || text.contains(char::is_whitespace) {
-        true => Err(option_failure(flag, file, "the file must contain exactly one word")),
-        false => Ok(text),
-    }
-}
-
-fn option_failure(flag: &str, file: &Path, why: &str) -> Failure {
-    Failure::new(Exit::Usage, format!("{flag} {}: {why}", file.display()))
 }
 
 async fn show_deliveries(client: &Client, args: &ReposDeliveriesArgs) -> Result<(), Failure> {
@@ -339,7 +303,7 @@ pub fn format_deliveries(all: &[Delivery], columns: usize) -> String {
         let time = if columns == usize::MAX {
             it.received_at.clone()
         } else {
-            reviews::format_time_ago(&it.received_at)
+            format_time_ago(&it.received_at)
         };
         let subject = format!("{}  {}  {}", it.repository, escape_controls(&it.what), it.state);
         // The delivery of a listener has no repository.

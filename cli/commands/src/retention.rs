@@ -4,6 +4,7 @@
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
+use tenon_process::exit::{Exit, Failure};
 use tenon_proto::control::v1::{
     GetRetentionRequest, RetentionPolicy, RetentionRule, SetRetentionRequest, SkippedTime,
     TestRetentionRequest, TestRetentionResponse,
@@ -12,9 +13,8 @@ use tenon_reporter::pretty::format_size;
 use tenon_tekton::load::parse_tree;
 
 use crate::args::{Output, RetentionCommand, Size};
-use crate::exit::{Exit, Failure};
-use crate::inspect::print_output;
-use crate::{age, input, remote};
+use crate::output::print_output;
+use crate::{age, remote};
 
 /// The content of a file with retention rules, which define how long a cluster keeps completed
 /// runs.
@@ -182,7 +182,7 @@ fn format_removable_runs(past: &TestRetentionResponse) -> String {
 }
 
 fn read_rules(path: &Path) -> Result<Vec<RetentionRule>, Failure> {
-    let text = input::read_text(path).map_err(|error| {
+    let text = tenon_input::read_text(path).map_err(|error| {
         Failure::new(Exit::Usage, format!("cannot read {}: {error}", path.display()))
     })?;
     parse_rules(&text).map_err(|why| {

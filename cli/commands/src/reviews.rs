@@ -1,9 +1,9 @@
 //! The command `tenon waiting`, and the subcommands of `tenon repos` that approve pull requests and
 //! contributors.
 
-use serde::Deserialize;
 use tenon_client::Client;
-use tenon_engine::Time;
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::terminal;
 use tenon_proto::control::v1::{
     Contributor, DecidePullRequestRequest, ListContributorsRequest, ListWaitingRequest,
     WaitingItem, WithdrawContributorRequest,
@@ -14,11 +14,9 @@ use tenon_reporter::pretty::escape_controls;
 use crate::args::{
     PullRequestArgs, ReposApproveArgs, ReposContributorsArgs, ReposWithdrawArgs, WaitingArgs,
 };
-use crate::exit::{Exit, Failure};
-use crate::inspect::{format_table, print_output};
+use crate::output::{format_table, print_output};
 use crate::remote::{needs_cluster, with_cluster};
-use crate::runs::format_age;
-use crate::terminal;
+use crate::times::format_time_ago;
 
 /// Executes `tenon waiting`.
 pub fn list_waiting(args: &WaitingArgs, server: Option<&str>) -> Result<Exit, Failure> {
@@ -90,11 +88,6 @@ fn format_item(item: &WaitingItem) -> String {
         }
     }
     text
-}
-
-/// Formats a time (RFC 3339) as the time that has passed since then, such as `5m ago`.
-pub fn format_time_ago(time: &str) -> String {
-    Time::deserialize(serde_json::Value::from(time)).map_or_else(|_| time.to_owned(), format_age)
 }
 
 /// Executes `tenon repos approve`, or `tenon repos reject` if `approval` is `None`.

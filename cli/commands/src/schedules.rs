@@ -1,6 +1,9 @@
 //! The command `tenon schedules`: manages runs that a cluster starts at certain times.
 
 use tenon_client::Client;
+use tenon_input::pipelines_as_code;
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::terminal;
 use tenon_proto::control::v1::{
     AddScheduleRequest, GetScheduleRequest, ListSchedulesRequest, ManifestFile,
     PauseScheduleRequest, RemoveScheduleRequest, Schedule, StartScheduleRequest,
@@ -8,11 +11,9 @@ use tenon_proto::control::v1::{
 use tenon_reporter::pretty::escape_controls;
 
 use crate::args::{MissedChoice, OverlapChoice, SchedulesAddArgs, SchedulesCommand};
-use crate::exit::{Exit, Failure};
-use crate::inspect::{format_table, print_output};
+use crate::output::{format_table, print_output};
 use crate::remote::{NameKind, Purpose, needs_cluster, resolve_name, with_cluster};
-use crate::repos::start::{parse_params, print_started_run, to_branch_ref, with_server_timeout};
-use crate::{input, pipelines_as_code, terminal};
+use crate::started_run::{parse_params, print_started_run, to_branch_ref, with_server_timeout};
 
 /// Executes a subcommand of `tenon schedules`.
 pub fn schedules(command: &SchedulesCommand, server: Option<&str>) -> Result<Exit, Failure> {
@@ -70,7 +71,7 @@ async fn execute(client: &Client, command: &SchedulesCommand) -> Result<Exit, Fa
 async fn add_schedule(client: &Client, args: &SchedulesAddArgs) -> Result<(), Failure> {
     let (mut files, mut origin) = (Vec::new(), String::new());
     if args.repository.is_none() && args.listener.is_none() {
-        files = input::read_sources(&args.file)?;
+        files = tenon_input::read_sources(&args.file)?;
         origin = pipelines_as_code::describe_origin(&files);
     }
     let request = AddScheduleRequest {

@@ -9,11 +9,12 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::terminal;
 use tenon_replica::seal::SealKey;
 
 use crate::args::{CoordinatorArgs, RestoreArgs};
-use crate::exit::{Exit, Failure};
-use crate::{codes, terminal};
+use crate::codes;
 
 /// The name of the file in the data directory that contains the secrets key, unless the user
 /// selects another file.

@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use clap::ValueEnum as _;
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::terminal;
 use tenon_proto::control::v1::{
     AddSinkRequest, GetSinkRequest, ListSinksRequest, RemoveSinkRequest, Sink, TestSinkRequest,
 };
 
 use crate::args::{SinkChoice, SinksAddArgs, SinksCommand};
-use crate::exit::{Exit, Failure};
-use crate::inspect::{format_table, print_output};
+use crate::output::{format_table, print_output};
 use crate::remote::{self, Remote};
-use crate::{input, terminal};
 
 /// Executes a subcommand of `tenon sinks`.
 pub fn sinks(command: &SinksCommand, server: Option<&str>) -> Result<Exit, Failure> {
@@ -111,11 +111,10 @@ fn create_request(args: &SinksAddArgs) -> Result<AddSinkRequest, Failure> {
 fn read_secret(flag: &str, place: Option<&str>) -> Result<String, Failure> {
     let text = match place.map(|place| (place, place.strip_prefix('@'))) {
         None => return Ok(String::new()),
-        Some((_, Some(path))) => {
-            input::read_text(Path::new(&input::expand_home(path))).map_err(|error| {
+        Some((_, Some(path))) => tenon_input::read_text(Path::new(&tenon_input::expand_home(path)))
+            .map_err(|error| {
                 Failure::new(Exit::Usage, format!("{flag}: cannot read {path}: {error}"))
-            })?
-        }
+            })?,
         // The text may be the secret itself, typed by mistake. The message must not repeat it.
         Some((name, None)) => std::env::var(name).map_err(|_| {
             Failure::new(

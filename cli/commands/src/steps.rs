@@ -4,12 +4,12 @@
 use std::fmt::Write as _;
 
 use serde_json::{Value, json};
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::terminal::fill;
 use tenon_steps::{DEFINITIONS, Definition, resolve_native_step};
 
 use crate::args::StepsCommand;
-use crate::exit::{Exit, Failure};
-use crate::inspect::{format_table, print_output};
-use crate::terminal::fill;
+use crate::output::{format_table, print_output};
 
 /// The width at which descriptions are wrapped.
 const COLUMNS: usize = 80;

@@ -6,8 +6,7 @@ use std::collections::BTreeSet;
 use serde::Deserialize;
 use tenon_engine::Kind;
 use tenon_intake::did_you_mean;
-
-use crate::exit::{Exit, Failure};
+use tenon_process::exit::{Exit, Failure};
 
 /// The kinds of events that are needed to know the names and the state of all tasks of a run.
 pub const TASK_EVENT_KINDS: [Kind; 10] = [

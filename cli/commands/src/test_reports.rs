@@ -1,15 +1,15 @@
 //! The command `tenon tests`: lists tests that have failed in recent runs, and shows their history.
 
 use tenon_engine::origin::MAIN_BRANCH_LABEL;
+use tenon_process::exit::{Exit, Failure};
 use tenon_proto::control::v1::{ListRunsRequest, Run};
 use tenon_query::test_reports::{TestHistory, TestView};
 use tenon_reporter::pretty::escape_controls;
 
 use crate::args::{TestFilterArgs, TestsCommand};
-use crate::exit::{Exit, Failure};
-use crate::inspect::{format_table, print_output};
+use crate::output::{format_table, print_output};
 use crate::remote::PipelineName;
-use crate::runs::RunSource;
+use crate::run_source::RunSource;
 
 /// The number of main-branch runs after which the search for representative ones ends.
 const MAX_SEARCHED_RUNS: usize = 10_000;

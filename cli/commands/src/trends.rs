@@ -1,6 +1,7 @@
 //! The command `tenon trends`: prints the weekly statistics of a pipeline and of its tasks.
 
 use tenon_client::Client;
+use tenon_process::exit::{Exit, Failure};
 use tenon_proto::control::v1::{
     GetTrendsRequest, PipelineSelector, PipelineTrends, TaskTrend, WeekStatistics,
 };
@@ -8,9 +9,9 @@ use tenon_query::trends::to_key;
 use tenon_reporter::pretty::{duration, escape_controls};
 
 use crate::args::{PipelineScopeArgs, TrendsArgs};
-use crate::exit::{Exit, Failure};
-use crate::inspect::{format_table, print_output};
+use crate::output::{format_table, print_output};
 use crate::remote::{PipelineName, needs_cluster, with_cluster};
+use crate::times::{format_change, format_duration};
 
 /// Executes `tenon trends`.
 pub fn trends(args: &TrendsArgs, server: Option<&str>) -> Result<Exit, Failure> {
@@ -51,24 +52,6 @@ pub async fn pipeline_selector(
 /// Formats the pipeline in a response for a terminal, such as `team/build (shop, main)`.
 pub fn format_pipeline(pipeline: Option<&PipelineSelector>) -> String {
     escape_controls(&pipeline.map(to_key).unwrap_or_default().to_string()).into_owned()
-}
-
-/// Formats a duration in milliseconds, or returns `-` if it is unknown.
-pub fn format_duration(millis: Option<i64>) -> String {
-    millis.map_or_else(|| "-".to_owned(), duration)
-}
-
-/// Formats the difference between two durations, such as `+12.0s (+40%)`. Returns an empty string
-/// if a duration is unknown, or if the difference is less than 0.1 seconds.
-pub fn format_change(before: Option<i64>, after: Option<i64>) -> String {
-    let (Some(before), Some(after)) = (before, after) else { return String::new() };
-    let (sign, difference) = (if after < before { '-' } else { '+' }, (after - before).abs());
-    match (difference, before) {
-        (..100, _) => String::new(),
-        // A percentage of a very short duration would be misleading.
-        (_, ..1000) => format!("{sign}{}", duration(difference)),
-        _ => format!("{sign}{} ({sign}{}%)", duration(difference), difference * 100 / before),
-    }
 }
 
 fn format_trends(trends: &PipelineTrends) -> String {

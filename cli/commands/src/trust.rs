@@ -1,17 +1,18 @@
 //! The commands `tenon tokens` and `tenon certificates`, which manage access to a cluster.
 
 use tenon_client::Client;
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::terminal;
 use tenon_proto::control::v1::{
     CreateJoinTokenRequest, CreateTokenRequest, ListCertificatesRequest, ListTokensRequest,
     RevokeCertificateRequest, RevokeTokenRequest, RoleGrant, TokenInfo,
 };
-use tenon_trust::Grant;
 
 use crate::args::{CertificatesCommand, TokensCommand, TokensCreateArgs};
-use crate::exit::{Exit, Failure};
-use crate::inspect::{format_table, print_output};
+use crate::grants::{format_grants, role_grant};
+use crate::output::{format_table, print_output};
 use crate::remote::{needs_cluster, with_cluster};
-use crate::terminal;
+use crate::times::format_minute;
 
 /// Executes a subcommand of `tenon tokens`.
 pub fn tokens(command: &TokensCommand, server: Option<&str>) -> Result<Exit, Failure> {
@@ -85,26 +86,6 @@ async fn create_token(client: &Client, args: &TokensCreateArgs) -> Result<(), Fa
     Ok(())
 }
 
-/// Converts a grant to its form in API messages.
-pub fn role_grant(grant: &Grant) -> RoleGrant {
-    RoleGrant {
-        role: grant.role.to_string(),
-        namespaces: grant.namespaces.iter().cloned().collect(),
-    }
-}
-
-/// Formats grants as in `operator:web viewer:docs,blog`, or as `-` if there are none.
-pub fn format_grants(grants: &[RoleGrant]) -> String {
-    let format = |grant: &RoleGrant| match grant.namespaces.is_empty() {
-        true => grant.role.clone(),
-        false => format!("{}:{}", grant.role, grant.namespaces.join(",")),
-    };
-    match grants.is_empty() {
-        true => "-".to_owned(),
-        false => grants.iter().map(format).collect::<Vec<_>>().join(" "),
-    }
-}
-
 fn format_tokens(tokens: &[TokenInfo]) -> String {
     let rows: Vec<[String; 7]> = tokens
         .iter()
@@ -139,11 +120,6 @@ fn format_tokens(tokens: &[TokenInfo]) -> String {
             format_table(&["ID", "KIND", "NAME", "ROLE", "NAMESPACES", "UNTIL", "LAST USED"], &rows)
         }
     }
-}
-
-/// Shortens an RFC 3339 time to minutes, for a table.
-pub fn format_minute(time: &str) -> String {
-    time.get(..16).unwrap_or(time).replace('T', " ")
 }
 
 /// Executes a subcommand of `tenon certificates`.

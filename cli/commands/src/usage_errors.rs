@@ -6,12 +6,13 @@ use std::path::Path;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Command, CommandFactory};
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::terminal;
 use tenon_tekton::load::nearest;
 
 use crate::args::{Cli, FileArgs};
 use crate::config::configurable_flags;
-use crate::exit::{Exit, Failure};
-use crate::{other_tools, terminal};
+use crate::other_tools;
 
 /// Prints the error for an invalid command line with a suggestion. Also prints the help text if the
 /// user has requested it.

@@ -110,9 +110,10 @@ fn find_direct_output(directory: &Path) -> Vec<String> {
 #[test]
 fn all_commands_print_through_the_module_that_escapes_text() {
     let cli = Path::new(env!("CARGO_MANIFEST_DIR")).join("../cli");
-    let mut found =
-        ["src", "commands/src"].map(|part| find_direct_output(&cli.join(part))).concat();
+    let mut found = [".", "commands", "input", "installation", "process", "protect"]
+        .map(|folder| find_direct_output(&cli.join(folder).join("src")))
+        .concat();
     found.sort();
     // A shell needs the user's terminal without a filter.
-    assert_eq!(found, ["shell/terminal.rs", "terminal.rs"]);
+    assert_eq!(found, ["step_shell/terminal.rs", "terminal.rs"]);
 }

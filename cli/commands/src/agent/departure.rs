@@ -1,12 +1,12 @@
 //! The options and signals that make `tenon agent` exit.
 
 use tenon_agent::DepartureOptions;
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::signals::listen;
 use tokio::signal::unix::{Signal, SignalKind};
 use tokio_util::sync::CancellationToken;
 
 use crate::args::{AgentArgs, BackendChoice};
-use crate::exit::{Exit, Failure};
-use crate::signals::listen;
 
 /// Fails if the options for exiting cannot be used with the selected backend.
 pub(super) fn check_flags(args: &AgentArgs) -> Result<(), Failure> {

@@ -6,9 +6,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use sha2::{Digest, Sha256};
 use tenon_kubernetes_backend::ServiceAccount;
+use tenon_process::exit::{Exit, Failure};
 
 use crate::args::{AgentArgs, BackendChoice, KubeArgs};
-use crate::exit::{Exit, Failure};
 
 /// The agent label that identifies a Kubernetes cluster. If an agent fails, another agent with the
 /// same value can take over its runs.

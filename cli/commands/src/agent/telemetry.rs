@@ -4,6 +4,9 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use tenon_agent::AgentOptions;
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::signals::Signals;
+use tenon_process::terminal;
 use tenon_reporter::otlp::{Client, Destination, ExportError, Rejection, Signal};
 use tenon_task::step_spans::{
     ExportOutcome, ExportTraceServiceRequest, SpanBackend, SpanDelivery, SpanForwarder,
@@ -12,9 +15,6 @@ use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
 use crate::args::AgentArgs;
-use crate::exit::{Exit, Failure};
-use crate::signals::Signals;
-use crate::terminal;
 
 struct OtlpBackend(Client);
 

@@ -1,8 +1,7 @@
 //! Lists the commands under headings in `tenon --help`. clap itself can only print a single list.
 
 use clap::Command;
-
-use crate::terminal::fill;
+use tenon_process::terminal::fill;
 
 /// The headings and their commands, with the everyday commands first. Each command must be in
 /// exactly one group.

@@ -275,7 +275,7 @@ pub struct FileArgs {
 
     /// Change a setting of Tekton, e.g. enable-api-fields=alpha or default-timeout-minutes=10, or
     /// read the settings from a file with Tekton's ConfigMaps; can be repeated
-    #[arg(long, value_name = "NAME=VALUE|FILE", value_parser = crate::input::feature_flags::parse_settings,
+    #[arg(long, value_name = "NAME=VALUE|FILE", value_parser = tenon_input::feature_flags::parse_settings,
           display_order = 900)]
-    pub feature_flag: Vec<crate::input::feature_flags::Settings>,
+    pub feature_flag: Vec<tenon_input::feature_flags::Settings>,
 }

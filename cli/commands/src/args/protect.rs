@@ -6,6 +6,7 @@ use std::str::FromStr;
 
 use clap::{Args, ValueEnum};
 use serde::{Deserialize, Serialize};
+use tenon_protect::ProtectionSettings;
 
 use super::Output;
 
@@ -58,6 +59,18 @@ pub struct ProtectArgs {
         help_heading = HEADING
     )]
     pub protect_free: Size,
+}
+
+impl ProtectArgs {
+    pub fn to_settings(&self) -> ProtectionSettings {
+        ProtectionSettings {
+            is_enabled: self.protect != ProtectMode::No,
+            is_strict: self.protect == ProtectMode::Strict,
+            max_directory_bytes: self.protect_most.0,
+            max_total_bytes: self.protect_total.0,
+            min_free_bytes: self.protect_free.0,
+        }
+    }
 }
 
 impl Default for ProtectArgs {

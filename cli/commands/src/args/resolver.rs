@@ -2,6 +2,7 @@
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgGroup, Args, Subcommand};
+use tenon_input::references::FetchOptions;
 
 use super::{Output, Size};
 
@@ -31,6 +32,17 @@ pub struct ResolverArgs {
     /// sources, e.g. git.fetch-timeout=3m; can be repeated
     #[arg(long, value_name = "NAME=VALUE", help_heading = HEADING)]
     pub resolver_setting: Vec<String>,
+}
+
+impl ResolverArgs {
+    pub fn to_options(&self) -> FetchOptions {
+        FetchOptions {
+            offline: self.offline,
+            fetch_tasks: self.fetch_tasks,
+            commands: self.resolver.clone(),
+            settings: self.resolver_setting.clone(),
+        }
+    }
 }
 
 /// List or delete cached files, results of tasks and directories

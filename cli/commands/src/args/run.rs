@@ -11,8 +11,8 @@ use super::{
     EventArgs, FileArgs, KubeArgs, OnFailureArgs, Output, PolicyArgs, ProtectArgs, ResolverArgs,
     SecretArgs,
 };
-use crate::claims::ClaimAccess;
-use crate::{input, other_tools};
+use crate::local_claims::ClaimAccess;
+use crate::other_tools;
 
 // The headings in the help text of `tenon run`. The shared groups of options have further headings.
 const INPUT: &str = "Input";
@@ -222,7 +222,7 @@ pub struct RunArgs {
 /// equivalent option.
 pub fn workspace(text: &str) -> Result<String, String> {
     let Some((name, source)) = text.split_once('=') else { return Ok(text.to_owned()) };
-    let source = &input::expand_home(source);
+    let source = &tenon_input::expand_home(source);
     let is_special = source == "claim" || source.starts_with("claim:") || source.ends_with(":copy");
     if is_special && Path::new(source).is_dir() {
         let directory = Path::new(".").join(source);

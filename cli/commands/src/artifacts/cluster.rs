@@ -2,6 +2,8 @@
 
 use tenon_blobs::{ChunkStore, Options};
 use tenon_confined::ConfinedDir;
+use tenon_process::exit::Failure;
+use tenon_process::signals::Signals;
 use tenon_proto::control::v1::{
     Artifact, ArtifactStorage, GetArtifactStorageRequest, ListArtifactsRequest, NamespaceArtifacts,
     RemoveArtifactRequest, SetArtifactLimitsRequest,
@@ -11,9 +13,7 @@ use tenon_reporter::pretty::format_size;
 use super::{ArtifactSource, Download};
 use crate::args::ArtifactsLimitsArgs;
 use crate::codes;
-use crate::exit::Failure;
 use crate::remote::{transfer, with_cluster};
-use crate::signals::Signals;
 
 /// The maximum number of artifacts that one request lists.
 const MAX_PAGE_SIZE: usize = 10_000;

@@ -9,12 +9,12 @@ use tenon_blobs::{LocalStore, Options};
 use tenon_confined::ConfinedDir;
 use tenon_engine::RunId;
 use tenon_history::{RunFile, RunStatus, Store};
+use tenon_process::exit::{Exit, Failure};
 use tenon_proto::control::v1::{Artifact, ListArtifactsRequest, NamespaceArtifacts};
 use tenon_replica::artifacts::{ArtifactRecord, local_directory};
 
 use super::{ArtifactSource, Download};
-use crate::exit::{Exit, Failure};
-use crate::runs::rerun::StoredRequest;
+use crate::stored_request::StoredRequest;
 
 /// The artifacts in a state directory.
 pub struct LocalArtifacts {

@@ -12,16 +12,18 @@ use serde_json::json;
 use tenon_blobs::{ChunkStore, Options, RestoreResult, SnapshotId};
 use tenon_confined::ConfinedDir;
 use tenon_engine::artifacts::sanitize_name;
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::{machine, terminal};
+use tenon_protect::Destination;
 use tenon_proto::control::v1::{Artifact, ListArtifactsRequest, NamespaceArtifacts, Run};
 use tenon_reporter::pretty::format_size;
 
 use crate::args::{
     ArtifactsCommand, ArtifactsDownloadArgs, ArtifactsListArgs, ArtifactsRemoveArgs,
 };
-use crate::exit::{Exit, Failure};
-use crate::inspect::print_output;
-use crate::runs::{self, Destination, RunSource};
-use crate::{machine, remote, terminal};
+use crate::output::print_output;
+use crate::remote;
+use crate::run_source::{self, RunSource};
 
 /// Access to stored artifacts, either on this machine or on a cluster.
 trait ArtifactSource {
@@ -68,7 +70,7 @@ pub fn execute_artifacts(
         Some(server) => Box::new(cluster::ClusterArtifacts { server }),
         None => Box::new(local::LocalArtifacts::new(state_dir)),
     };
-    let runs = || runs::open(server, state_dir);
+    let runs = || run_source::open(server, state_dir);
     match command {
         ArtifactsCommand::List(args) => list(&*source, &*runs()?, args)?,
         ArtifactsCommand::Download(args) => download(&*source, &*runs()?, args)?,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use tenon_proto::control::v1::{Artifact, ArtifactStorage, LineCoverage, NamespaceArtifacts};
 use tenon_reporter::pretty::format_size;
 
-use crate::inspect::format_table;
+use crate::output::format_table;
 
 /// The length of the date at the start of an RFC 3339 time.
 const DATE_LENGTH: usize = "2000-01-01".len();

@@ -1,14 +1,13 @@
 //! The command `tenon claims`: manages the PersistentVolumeClaims of a cluster or of this machine.
 //! A claim is a directory that is kept after the runs that use it.
 
-mod access;
 mod local;
 
-use std::collections::BTreeSet;
 use std::path::Path;
 
 use tenon_engine::Time;
-use tenon_intake::{PreparedRun, RunRequest, claim};
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::terminal;
 use tenon_proto::control::v1::{
     Claim, CreateClaimRequest, GetClaimRequest, ListClaimsRequest, RemoveClaimRequest,
 };
@@ -16,13 +15,8 @@ use tenon_reporter::pretty::format_size;
 use tenon_tekton::duration::GoDuration;
 
 use crate::args::{ClaimsCommand, ClaimsRemoveArgs, SnapshotsChoice};
-use crate::exit::{Exit, Failure};
-use crate::inspect::{format_table, print_output};
+use crate::output::{format_table, print_output};
 use crate::remote::{self, NameKind, Purpose, Remote, resolve_name, warn_about_unused_namespace};
-use crate::terminal;
-
-pub use access::ClaimAccess;
-pub use local::{claim_directories, create_if_missing};
 
 /// Explains the state `lost`.
 const LOST_NOTE: &str = "No task can use a lost claim, unless its agent still has the files.\n\
@@ -40,41 +34,6 @@ pub fn claims(
         }
         None => local::claims(command, state_dir),
     }
-}
-
-/// Returns the PersistentVolumeClaims that the user has bound with `-w NAME=claim:CLAIM`. Each one
-/// is a pair of namespace and name.
-pub fn bound_claims<'r>(
-    request: &'r RunRequest,
-    runs: &'r [PreparedRun],
-) -> BTreeSet<(&'r str, &'r str)> {
-    let names = || request.workspaces.iter().filter_map(|(_, source)| claim(source));
-    let namespaces = runs.iter().map(|run| run.submission.run.metadata().namespace.as_str());
-    namespaces.flat_map(|namespace| names().map(move |name| (namespace, name))).collect()
-}
-
-/// Creates a claim in the cluster, unless it exists. If `namespace` is empty, the cluster uses the
-/// namespace of the user's API token.
-pub async fn create_in_cluster_if_missing(
-    remote: &Remote,
-    namespace: &str,
-    name: &str,
-) -> Result<(), Failure> {
-    let request = GetClaimRequest { namespace: namespace.to_owned(), name: name.to_owned() };
-    match remote.client.get_claim(request).await {
-        Err(error) if error.code().starts_with("not-found/") => {
-            let (namespace, name) = (namespace.to_owned(), name.to_owned());
-            let request = CreateClaimRequest { namespace, name, ..CreateClaimRequest::default() };
-            report_creation(&remote.client.create_claim(request).await?.name);
-        }
-        result => drop(result?),
-    }
-    Ok(())
-}
-
-/// Tells the user that a run has created a claim, so that a misspelled name does not go unnoticed.
-fn report_creation(name: &str) {
-    terminal::note(&format!("created the claim {name}, which keeps its files for later runs"));
 }
 
 async fn execute(remote: &Remote, command: &ClaimsCommand) -> Result<Exit, Failure> {

@@ -6,16 +6,16 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 use tenon_client::{BackupError, Client};
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::terminal;
 use tenon_proto::control::v1::ConfirmBackupRequest;
 use tenon_replica::seal::key_of;
 use tenon_reporter::pretty::format_size;
 
 use super::ByteProgress;
 use crate::args::BackupArgs;
-use crate::exit::{Exit, Failure};
-use crate::inspect::print_output;
+use crate::output::print_output;
 use crate::remote::Remote;
-use crate::terminal;
 
 /// The reminder after the backup of a cluster that has a secrets key.
 pub const SECRETS_KEY_NOTE: &str = "the backup does not contain the cluster's secrets key, which is \

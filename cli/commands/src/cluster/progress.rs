@@ -3,9 +3,8 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use tenon_process::terminal;
 use tenon_reporter::pretty::format_size;
-
-use crate::terminal;
 
 /// The time after which the progress is first shown, and the interval between its updates.
 const DELAY: Duration = Duration::from_secs(1);

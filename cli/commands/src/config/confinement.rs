@@ -4,17 +4,16 @@
 use std::path::Path;
 
 use clap::{Command, CommandFactory as _};
+use tenon_input::secrets::is_secret_flag;
+use tenon_input::{Project, ResolvedPath};
 use tenon_intake::{directory, is_directory};
+use tenon_process::exit::Failure;
+use tenon_process::terminal;
 
 use super::ConfigFile;
 use super::defaults::variable_name;
 use super::project_trust::{ProjectTrust, examine_project};
 use crate::args::{Cli, RunArgs};
-use crate::exit::Failure;
-use crate::input::ResolvedPath;
-use crate::input::secrets::is_secret_flag;
-use crate::runs::Project;
-use crate::terminal;
 
 /// Gives the steps copies of the directories that an untrusted `tenon.toml` binds. They could otherwise
 /// add a Git hook, which the user's next commit would execute.

@@ -9,7 +9,6 @@ use toml::de::{DeTable, DeValue};
 
 use super::is_configurable;
 use super::values::format_values;
-use crate::input;
 
 /// Sets the defaults of the flags of a command and its subcommands, from environment variables and
 /// config files. `names` contains the names of the command and its parents.
@@ -99,7 +98,7 @@ fn expand_home_in_values(arg: Arg) -> Arg {
 }
 
 pub(super) fn expand_home_in_path(path: PathBuf) -> PathBuf {
-    path.to_str().map(input::expand_home).map_or(path, PathBuf::from)
+    path.to_str().map(tenon_input::expand_home).map_or(path, PathBuf::from)
 }
 
 /// Returns the environment variable whose invalid value has caused a parse error, or `None` if the

@@ -1,18 +1,17 @@
 //! Finds, reads and writes config files.
 
 use std::collections::BTreeSet;
-use std::fs::{self, DirBuilder, OpenOptions};
-use std::io::{self, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use tenon_input::{ProjectDirectory, project_config};
+use tenon_process::exit::{Exit, Failure};
 use tenon_tekton::load::Source;
 use toml::de::{DeTable, DeValue};
 
 use super::defaults::expand_home_in_path;
-use crate::exit::{Exit, Failure};
-use crate::input::{self, ProjectDirectory, project_config};
+use crate::private_files::user_config_dir;
 
 /// The maximum size in bytes of the config file of a project. Every command parses it.
 const MAX_PROJECT_FILE_BYTES: usize = 64 << 10;
@@ -61,7 +60,7 @@ impl ConfigFile {
 
     /// Reads a config file that the user controls.
     fn read(path: &Path) -> Result<Option<ConfigFile>, Failure> {
-        ConfigFile::new(path, input::read_text(path).map(|text| (text, None)))
+        ConfigFile::new(path, tenon_input::read_text(path).map(|text| (text, None)))
     }
 
     fn new(
@@ -105,25 +104,6 @@ impl ConfigFile {
         let before = self.source.text.get(..found.start)?;
         Some(format!("{}:{}", self.source.name, before.matches('\n').count() + 1))
     }
-}
-
-/// Returns `$XDG_CONFIG_HOME`, or else `~/.config`.
-pub fn user_config_dir() -> Option<PathBuf> {
-    let dir = |name| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
-    dir("XDG_CONFIG_HOME").or_else(|| dir("HOME").map(|home| home.join(".config")))
-}
-
-/// Atomically replaces a file with one that only its owner can read.
-pub fn replace_private_file(path: &Path, text: &str) -> io::Result<()> {
-    if let Some(directory) = path.parent() {
-        DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
-    }
-    let temporary = path.with_extension(crate::random::new_id().to_string());
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temporary)?;
-    let written = file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
-    written
-        .and_then(|()| fs::rename(&temporary, path))
-        .inspect_err(|_| drop(fs::remove_file(&temporary)))
 }
 
 /// Reads all existing config files. If several files set the same key, the value in the first file

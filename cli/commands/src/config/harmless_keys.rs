@@ -6,10 +6,9 @@
 use std::path::Path;
 
 use clap::Arg;
+use tenon_input::{ProjectDirectory, is_special_file};
 use tenon_intake::{directory, is_directory};
 use tenon_reporter::pretty::is_terminal_control;
-
-use crate::input::{ProjectDirectory, is_special_file};
 
 /// The commands that read the pipeline files of a project.
 const FILE_COMMANDS: [&str; 4] = ["run", "validate", "list", "graph"];

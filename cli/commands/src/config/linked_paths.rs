@@ -3,17 +3,15 @@
 //! The user chooses these paths, but a step or the author of a cloned repository can replace them
 //! with links. With `--watch`, such a change even starts the next run.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::{Arg, ArgMatches, Command};
-use tenon_reporter::pretty::escape_controls;
+use tenon_input::{ResolvedPath, link_failure};
+use tenon_process::exit::Failure;
 
 use super::ConfigFile;
+use super::option_paths::path_in_value;
 use super::project_trust::{LinkedPath, examine_project};
-use crate::codes;
-use crate::exit::{Exit, Failure};
-use crate::input::ResolvedPath;
-use crate::input::project_config::path_in_value;
 
 /// Commands that operate a machine. Their working directory is not a project.
 const MACHINE_COMMANDS: [&str; 3] = ["agent", "coordinator", "cluster"];
@@ -71,14 +69,4 @@ pub fn check_linked_paths(
 fn paths_of(option: &Arg, matches: &ArgMatches) -> Vec<PathBuf> {
     let values = matches.try_get_raw(option.get_id().as_str()).into_iter().flatten().flatten();
     values.filter_map(|value| path_in_value(option, &value.to_string_lossy())).collect()
-}
-
-/// Returns the error for a link in the value of an option that leads out of the project.
-pub fn link_failure(path: &Path, target: &Path, option: &str) -> Failure {
-    let [path, target] =
-        [path, target].map(|path| escape_controls(&path.to_string_lossy()).into_owned());
-    let message = format!("{path}: a symbolic link leads out of the project, to {target}");
-    Failure::new(Exit::Usage, message).code(codes::PROJECT_OUTSIDE).hint(format!(
-        "a step or a commit may have made this link; if you made it, pass its target to --{option}"
-    ))
 }

@@ -5,30 +5,28 @@
 //! this record is the hash of the file's path.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Command};
 use sha2::{Digest as _, Sha256};
 use tenon_client::proxy::hide_password;
+use tenon_input::{ProjectDirectory, ResolvedPath};
+use tenon_process::confirmation::confirm;
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::terminal;
 use tenon_reporter::pretty::escape_controls;
 use toml::de::{DeTable, DeValue};
 
 use super::defaults::variable_name;
 use super::harmless_keys::{Effect, effect_of};
+use super::option_paths::{path_in_value, without_reading_files};
 use super::values::format_values;
-use super::{
-    ConfigFile, is_configurable, linked_paths, parse_file, replace_private_file, user_config_dir,
-};
+use super::{ConfigFile, is_configurable, linked_paths, parse_file};
 use crate::args::TrustProjectArgs;
-use crate::exit::{Exit, Failure};
-use crate::input::confirmation::confirm;
-use crate::input::feature_flags::without_reading_files;
-use crate::input::project_config::path_in_value;
-use crate::input::{ProjectDirectory, ResolvedPath};
-use crate::{codes, terminal};
+use crate::codes;
+use crate::private_files::{replace_private_file, user_config_dir};
 
 /// The commands that connect to no cluster and change no stored runs. They ignore untrusted global
 /// options such as `server`.

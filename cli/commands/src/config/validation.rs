@@ -5,13 +5,13 @@ use std::sync::Arc;
 use clap::builder::Resettable;
 use clap::{Arg, ArgAction, Command};
 use tenon_intake::did_you_mean;
+use tenon_process::exit::{Exit, Failure};
 use tenon_tekton::load::{Diagnostic, Severity, Source, Span};
 use toml::de::{DeTable, DeValue};
 
 use super::values::{format_scalar, format_values};
 use super::{configurable_flags, is_configurable};
 use crate::codes;
-use crate::exit::{Exit, Failure};
 
 /// Maximum number of values of one key. Each value can name a file that must be read.
 const MAX_VALUES: usize = 256;
@@ -134,7 +134,7 @@ pub(super) fn failure_at(
         related: Vec::new(),
         missing: None,
     };
-    let text = diagnostic.render(crate::terminal::stderr_style().has_color());
+    let text = diagnostic.render(tenon_process::terminal::stderr_style().has_color());
     Failure::located(Exit::Usage, text)
 }
 

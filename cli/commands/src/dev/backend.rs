@@ -2,15 +2,15 @@
 
 use std::path::PathBuf;
 
+use tenon_process::exit::Failure;
+use tenon_process::random;
 use tenon_task::housekeeping::HousekeepingOptions;
 use tenon_task::owner::Owner;
 use tenon_task::policy::Policy;
 
 use crate::args::{BackendChoice, DevUpArgs, KubeArgs};
-use crate::exit::Failure;
-use crate::random;
-use crate::run::backend::{BackendConfig, open_backend};
-use crate::run::host_fallback::{RequiredImages, needs_host};
+use crate::backend::host_fallback::{RequiredImages, needs_host};
+use crate::backend::{BackendConfig, open_backend};
 
 /// The image that `--host-fallback` tries to fetch. The README's examples use it.
 const TRIAL_IMAGE: &str = "busybox";

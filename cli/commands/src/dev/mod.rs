@@ -14,11 +14,11 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tenon_client::{Client, Options};
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::runtime;
 
 use crate::args::{DevCommand, DevDownArgs, DevStatusArgs};
-use crate::exit::{Exit, Failure};
-use crate::inspect::{format_table, print_output};
-use crate::remote::runtime;
+use crate::output::{format_table, print_output};
 
 /// Timeout for all processes of a development cluster to end.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(60);
@@ -111,7 +111,7 @@ impl FleetDirectory {
 
     fn write_fleet(&self, fleet: &Fleet) -> Result<(), Failure> {
         let draft = self.0.join("fleet.json.new");
-        let text = crate::terminal::to_json(fleet)?;
+        let text = tenon_process::terminal::to_json(fleet)?;
         fs::write(&draft, text)
             .and_then(|()| fs::rename(&draft, self.file()))
             .map_err(|error| self.unusable(&error))

@@ -8,10 +8,9 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use rustix::process::{Signal, set_parent_process_death_signal};
+use tenon_process::exit::{Exit, Failure};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::{Child, Command};
-
-use crate::exit::{Exit, Failure};
 
 /// The time that a process has to end after SIGTERM, before it is killed.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(40);
@@ -123,6 +122,6 @@ impl Process {
 /// Sends SIGTERM to a process. Does nothing if the process no longer exists.
 pub fn terminate(pid: u32) {
     if pid > 1 {
-        let _ = crate::machine::send_signal(pid, Signal::TERM);
+        let _ = tenon_process::machine::send_signal(pid, Signal::TERM);
     }
 }

@@ -8,6 +8,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use tenon_client::{Client, Options};
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::signals::listen;
+use tenon_process::terminal;
 use tenon_proto::control::v1::{DrainAgentRequest, InitRequest, UncordonAgentRequest};
 use tokio::signal::unix::SignalKind;
 use tokio::task::JoinSet;
@@ -17,11 +20,8 @@ use super::backend::select_backend;
 use super::process::Process;
 use super::{Fleet, FleetDirectory, FleetProcess};
 use crate::args::{DevUpArgs, Output};
-use crate::exit::{Exit, Failure};
 use crate::policy::create_policy;
 use crate::secrets_key::load_or_create_key;
-use crate::signals::listen;
-use crate::terminal;
 
 /// Timeout for the whole development cluster to become ready.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(120);

@@ -7,14 +7,14 @@ mod ascii;
 mod markup;
 
 use serde::Serialize;
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::terminal;
 use tenon_tekton::graph::Graph;
 use tenon_tekton::load::Document;
 use tenon_tekton::object::Object;
 use tenon_tekton::v1::{PipelineSpec, PipelineTask};
 
 use crate::args::{GraphArgs, GraphFormat};
-use crate::exit::{Exit, Failure};
-use crate::{input, terminal};
 
 /// The tasks of a Pipeline and their dependencies, in the form that is needed to draw them.
 #[derive(Debug, Serialize)]
@@ -46,7 +46,7 @@ pub struct TaskNode {
 
 /// Executes the command `tenon graph`.
 pub fn graph(args: &GraphArgs) -> Result<Exit, Failure> {
-    let bundle = input::load_valid(&args.files)?;
+    let bundle = tenon_input::load_valid(&args.files.file, &args.files.feature_flag)?;
     let mut drawings = Vec::new();
     for document in &bundle.documents {
         let Some((name, spec)) = find_pipeline(document) else {

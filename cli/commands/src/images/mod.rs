@@ -7,16 +7,17 @@ use std::io::IsTerminal as _;
 use std::path::{Path, PathBuf};
 
 use tenon_images::{
-    ErrorKind, ImageStore, Ownership, PruneFilter, PruneResult, PullPolicy, StoreOptions,
-    short_name, store_directory,
+    ImageStore, Ownership, PruneFilter, PruneResult, PullPolicy, StoreOptions, short_name,
+    store_directory,
 };
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::terminal;
 
 use crate::args::{
     ImagesCommand, ImagesLoadArgs, ImagesPruneArgs, ImagesPullArgs, ImagesRemoveArgs,
 };
-use crate::exit::{Exit, Failure};
-use crate::run::backend::read_image_map;
-use crate::{log, remote, terminal};
+use crate::backend::read_image_map;
+use crate::log;
 use progress::ProgressLine;
 
 /// How long an image must be unused before `tenon images prune` removes it by default.
@@ -30,8 +31,8 @@ pub fn images(command: &ImagesCommand, state_dir: &Path) -> Result<Exit, Failure
     let store = ImageStore::open(&store_directory(state_dir), Ownership::detect(), options)?;
     match command {
         ImagesCommand::List(args) => output::print_list(args.output, &store.list()?)?,
-        ImagesCommand::Pull(args) => remote::runtime()?.block_on(pull(&store, args))?,
-        ImagesCommand::Load(args) => remote::runtime()?.block_on(load(&store, args))?,
+        ImagesCommand::Pull(args) => tenon_process::runtime()?.block_on(pull(&store, args))?,
+        ImagesCommand::Load(args) => tenon_process::runtime()?.block_on(load(&store, args))?,
         ImagesCommand::Remove(args) => remove(&store, args)?,
         ImagesCommand::Prune(args) => prune(&store, args)?,
     }
@@ -110,16 +111,4 @@ fn prune(store: &ImageStore, args: &ImagesPruneArgs) -> Result<(), Failure> {
     let max_bytes = args.max_size.map(|size| size.0);
     let result = store.prune(PruneFilter { unused_since_ms, max_bytes, incomplete: true })?;
     output::print_removed(args.output, &result)
-}
-
-impl From<tenon_images::Error> for Failure {
-    fn from(error: tenon_images::Error) -> Failure {
-        let exit = match error.kind {
-            ErrorKind::InvalidName | ErrorKind::NotFound | ErrorKind::Settings => Exit::Usage,
-            ErrorKind::Invalid | ErrorKind::TooLarge | ErrorKind::Platform => Exit::Validation,
-            _ => Exit::Environment,
-        };
-        let failure = Failure::new(exit, format!("{error} [{}]", error.code()));
-        Failure { hint: error.help, ..failure }
-    }
 }

@@ -3,12 +3,12 @@
 use serde_json::{Value, json};
 use tenon_engine::Time;
 use tenon_images::{Image, ImageSummary, PruneResult, short_name};
+use tenon_process::exit::Failure;
 use tenon_reporter::pretty::format_size;
 
 use crate::args::Output;
-use crate::exit::Failure;
-use crate::inspect::{format_table, print_output};
-use crate::runs::format_age;
+use crate::output::{format_table, print_output};
+use crate::times::format_age;
 
 /// Prints all stored images.
 pub fn print_list(output: Output, images: &[ImageSummary]) -> Result<(), Failure> {

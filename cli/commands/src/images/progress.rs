@@ -4,9 +4,8 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use tenon_images::{Phase, Progress};
+use tenon_process::terminal;
 use tenon_reporter::pretty::{format_size, truncate, width};
-
-use crate::terminal;
 
 /// The minimum interval between progress lines for the same phase when stderr is not a terminal.
 const LOG_INTERVAL: Duration = Duration::from_secs(5);

@@ -13,11 +13,11 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::terminal;
 
 use crate::args::{K3dCommand, K3dStatusArgs, K3dUpArgs, TEKTON_RELEASE_URL};
-use crate::exit::{Exit, Failure};
-use crate::inspect::print_output;
-use crate::{input, terminal};
+use crate::output::print_output;
 use programs::{K3d, Kubectl};
 
 /// Executes a subcommand of `tenon k3d`.
@@ -145,7 +145,7 @@ fn up(args: &K3dUpArgs, cluster: &K3dCluster) -> Result<Exit, Failure> {
     cluster.write_kubeconfig(&k3d.run(&["kubeconfig", "get", &cluster.name])?)?;
     if args.release.is_some() || !tekton::is_installed(&kubectl)? {
         terminal::note(&format!("installing Tekton from {release}"));
-        tekton::install(&kubectl, &input::expand_home(release))?;
+        tekton::install(&kubectl, &tenon_input::expand_home(release))?;
     }
     tekton::wait_until_ready(&kubectl, &cluster.name, deadline)?;
     tekton::set_flags(&kubectl)?;

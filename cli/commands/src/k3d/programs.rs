@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use crate::exit::{Exit, Failure};
+use tenon_process::exit::{Exit, Failure};
 
 /// Runs the program `k3d`, which creates Kubernetes clusters in Docker.
 pub struct K3d(());

@@ -3,11 +3,10 @@
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::{runtime, terminal};
 
 use super::programs::Kubectl;
-use crate::exit::{Exit, Failure};
-use crate::remote::runtime;
-use crate::terminal;
 
 const NAMESPACE: &str = "tekton-pipelines";
 /// The Kubernetes deployments of Tekton that must be ready before a pipeline can run.

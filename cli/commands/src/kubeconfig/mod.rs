@@ -13,15 +13,15 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use tenon_client::connect::urls;
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::terminal;
 use tenon_proto::control::v1::WhoAmIRequest;
 use tenon_tekton::yaml_out::to_yaml;
 use tenon_trust::COORDINATOR;
 
 use crate::args::KubeconfigArgs;
-use crate::exit::{Exit, Failure};
-use crate::inspect::print_output;
+use crate::output::print_output;
 use crate::remote::{self, Remote};
-use crate::terminal;
 
 /// The data with which `kubectl` and other Kubernetes tools can reach a Tenon cluster.
 struct ClusterAccess {

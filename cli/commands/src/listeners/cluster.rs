@@ -1,17 +1,17 @@
 //! The subcommands of `tenon listeners` that show and change the listeners of a cluster.
 
 use tenon_client::Client;
+use tenon_process::exit::Failure;
+use tenon_process::terminal::{self, wrap_after};
 use tenon_proto::control::v1::{
     ListListenerDeliveriesRequest, ListListenersRequest, Listener, RepeatListenerDeliveryRequest,
     SetListenerPermissionsRequest,
 };
 
 use crate::args::{ListenerPermissionsArgs, ListenersDeliveriesArgs, ListenersListArgs};
-use crate::exit::Failure;
-use crate::inspect::print_output;
+use crate::output::print_output;
 use crate::remote::{NameKind, Purpose, resolve_name};
 use crate::repos::format_deliveries;
-use crate::terminal::{self, wrap_after};
 
 pub async fn list(client: &Client, args: &ListenersListArgs) -> Result<(), Failure> {
     let request = ListListenersRequest { namespace: args.namespace.clone().unwrap_or_default() };

@@ -6,9 +6,9 @@ mod try_payload;
 use std::path::PathBuf;
 
 use tenon_client::Client;
+use tenon_process::exit::{Exit, Failure};
 
 use crate::args::{ListenersCommand, RunArgs};
-use crate::exit::{Exit, Failure};
 use crate::remote::{needs_cluster, with_cluster};
 
 /// Parses options of `tenon run`, with the defaults from variables and config files.

@@ -6,6 +6,9 @@ use std::path::{Path, PathBuf};
 use serde::Serialize;
 use serde_json::{Value, json};
 use tenon_forge::Proposal;
+use tenon_installation::{Installation, Planner, Start};
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::{random, terminal};
 use tenon_reporter::pretty::{Paint, Style};
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::load::{Bundle, Diagnostic, Document, Severity, Source, load, remove_objects};
@@ -18,9 +21,8 @@ use tenon_triggers::{
 
 use super::RunOptionParser;
 use crate::args::{ListenersTryArgs, Output, RunArgs};
-use crate::exit::{Exit, Failure};
-use crate::installation::{Installation, Planner, Start};
-use crate::{input, print_output, random, run, terminal};
+use crate::output::print_output;
+use crate::run;
 
 /// The result of one trigger in the output.
 #[derive(Serialize)]
@@ -51,10 +53,10 @@ pub fn try_payload(
 ) -> Result<Exit, Failure> {
     check_options(args)?;
     let run_args = parse_run_options(&args.run_options)?;
-    let flags = input::feature_flags::parse_flags(&run_args.files.feature_flag)?;
-    let bound = input::bound_directories(&run_args.workspace);
-    let sources = input::read_sources_of_run(&args.file, &bound)?;
-    let sources = input::secrets::add_secrets(sources, &args.secrets)?;
+    let flags = tenon_input::feature_flags::parse_flags(&run_args.files.feature_flag)?;
+    let bound = tenon_input::bound_directories(&run_args.workspace);
+    let sources = tenon_input::read_sources_of_run(&args.file, &bound)?;
+    let sources = tenon_input::secrets::add_secrets(sources, &args.secrets.secret)?;
     let files = TriggerFiles::load(&sources);
     let sources = files.remove_from(&sources);
     warn_about_errors(&files.diagnostics);
@@ -189,7 +191,7 @@ fn selection_failure(listeners: &BTreeMap<(&str, Option<&str>), &Value>) -> Fail
 }
 
 fn read_request(args: &ListenersTryArgs) -> Result<Request, Failure> {
-    let body = input::read_text(&args.payload).map_err(|error| {
+    let body = tenon_input::read_text(&args.payload).map_err(|error| {
         Failure::new(Exit::Usage, format!("cannot read {}: {error}", args.payload.display()))
     })?;
     Ok(Request { url: args.url.clone(), headers: args.header.clone(), body })

@@ -6,16 +6,17 @@
 use std::path::Path;
 
 use tenon_history::{Error, Store};
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::terminal;
 use tenon_proto::run_name::RunName;
 
-use super::saved_servers;
 use crate::args::{
     ArtifactsCommand, Cli, ClusterCommand, Command, ListenersCommand, Output, PeopleCommand,
     RunsCommand,
 };
-use crate::exit::{Exit, Failure};
+use crate::codes;
 use crate::remote::is_run_id;
-use crate::{codes, terminal};
+use crate::remote::saved_tokens::saved_servers;
 
 /// Returns the URLs of the cluster that a command uses, or `None` if it uses this machine.
 pub fn select_server(cli: &Cli, state_dir: &Path) -> Result<Option<String>, Failure> {

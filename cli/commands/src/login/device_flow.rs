@@ -4,6 +4,8 @@
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::machine;
 use tenon_proto::control::v1::{
     BeginLoginRequest, BeginLoginResponse, Error as ApiError, LoginStatus,
 };
@@ -11,8 +13,7 @@ use tenon_trust::{Certificate, Fingerprint, LOGIN_TIMEOUT_MS, Token, TokenKind};
 use tenon_webclient::{Client, Options, Request, Url};
 use tokio::time::{Instant, sleep};
 
-use crate::exit::{Exit, Failure};
-use crate::{codes, machine};
+use crate::codes;
 
 /// The interval between requests for the status of a login.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -46,7 +47,7 @@ impl PendingLogin {
         let body = BeginLoginRequest { secret_hash: secret.hash(), host: machine::name() };
         let request = Request::post(
             parse_url(&format!("{server}/v1/logins"))?,
-            crate::terminal::to_json(&body)?,
+            tenon_process::terminal::to_json(&body)?,
         );
         let response: BeginLoginResponse =
             send(client, request.header("content-type", "application/json")).await?;

@@ -2,27 +2,26 @@
 
 mod default_cluster;
 mod device_flow;
-mod saved_tokens;
 
 use std::path::Path;
 use std::process::{Command, Stdio};
 
 use tenon_client::connect::urls;
 use tenon_client::{Access, Client, Options};
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::{runtime, terminal};
 use tenon_proto::control::v1::{RevokeTokenRequest, WhoAmIRequest};
 use tenon_trust::{Token, TokenKind};
 
 use crate::args::{LoginArgs, LogoutArgs};
-use crate::exit::{Exit, Failure};
-use crate::inspect::print_output;
-use crate::remote::{CONNECT_TIMEOUT, needs_cluster, read_authorities, runtime};
-use crate::terminal;
-use crate::trust::{format_grants, format_minute};
+use crate::grants::format_grants;
+use crate::output::print_output;
+use crate::remote::saved_tokens::{Credentials, SavedTokens, SavedTrust, saved_servers};
+use crate::remote::{CONNECT_TIMEOUT, needs_cluster, read_authorities};
+use crate::times::format_minute;
 use device_flow::{PendingLogin, http_client};
-use saved_tokens::{SavedTokens, SavedTrust, saved_servers};
 
 pub use default_cluster::select_server;
-pub use saved_tokens::{Credentials, saved_login};
 
 /// Executes `tenon login`.
 pub fn login(args: &LoginArgs, server: Option<&str>, ca: Option<&Path>) -> Result<Exit, Failure> {

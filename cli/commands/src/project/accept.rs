@@ -4,13 +4,13 @@
 use serde::Serialize;
 use tenon_init::codes::INIT_ACCEPT;
 use tenon_init::{ACCEPTED_PATH, Acceptance, Difference};
+use tenon_process::exit::{Exit, Failure};
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::load::Source;
 
 use super::{files, watchdog};
 use crate::args::InitProjectArgs;
-use crate::exit::{Exit, Failure};
-use crate::inspect::print_output;
+use crate::output::print_output;
 
 const RECORD_HEADING: &str = "\
 # The pipeline does not check these parts of the CI files. `tenon init --accept` has added them.

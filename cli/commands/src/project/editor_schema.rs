@@ -2,8 +2,9 @@
 
 use std::path::Path;
 
+use tenon_process::exit::Failure;
+
 use super::files::{self, OLD_SCHEMA_PATH, SCHEMA_PATH};
-use crate::exit::Failure;
 
 pub const IGNORE_PATH: &str = ".tekton/.gitignore";
 const IGNORE_LINES: [&str; 2] =

@@ -6,11 +6,11 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use tenon_init::{MAX_SOURCE_FILES, is_generated_directory};
+use tenon_input::{ProjectDirectory, stays_below};
+use tenon_process::exit::{Exit, Failure};
+use tenon_worktree::IgnoreRules;
 
 use super::editor_schema::IGNORE_PATH;
-use crate::exit::{Exit, Failure};
-use crate::input::{self, ProjectDirectory, stays_below};
-use crate::protect::IgnoreRules;
 
 /// The path of the pipeline file that `tenon init` creates.
 pub const PIPELINE_PATH: &str = ".tekton/pipeline.yaml";
@@ -110,7 +110,7 @@ fn open_project() -> io::Result<ProjectDirectory> {
 pub fn read_project_file(path: &str, selected: &[String]) -> Result<String, String> {
     let is_selected = selected.iter().any(|selected| selected == path);
     let text = match Path::new(path) {
-        path if is_selected && !stays_below(path) => input::read_text(path),
+        path if is_selected && !stays_below(path) => tenon_input::read_text(path),
         path => open_project().and_then(|project| project.read_text(path)),
     };
     text.map_err(|error| error.to_string())

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use crate::terminal;
+use tenon_process::terminal;
 
 /// The directories searched for programs when steps run without containers.
 const PROGRAM_DIRECTORIES: [&str; 6] =

@@ -10,17 +10,18 @@ mod watchdog;
 
 use std::path::Path;
 
-pub use editor_schema::restore_schema;
-use files::{PIPELINE_PATH, SCHEMA_PATH, SETTINGS_PATH, TRIGGERS_PATH};
 use serde::Serialize;
 use tenon_init::{GITHUB_DIRECTORY, Note, Origin, Plan, Project, TaskOrigin};
+use tenon_process::exit::{self, Exit, Failure};
+use tenon_process::terminal;
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::load::{Source, schema as tekton_schema};
 
 use crate::args::{InitProjectArgs, Output, SchemaArgs};
-use crate::exit::{Exit, Failure};
-use crate::inspect::print_output;
-use crate::{input, terminal};
+use crate::output::print_output;
+use files::{PIPELINE_PATH, SCHEMA_PATH, SETTINGS_PATH, TRIGGERS_PATH};
+
+pub use editor_schema::restore_schema;
 
 /// The output of `tenon init`, for people and as JSON.
 #[derive(Serialize)]
@@ -149,7 +150,7 @@ fn create_plan(args: &InitProjectArgs) -> Result<Plan, Failure> {
     let checked = tenon_intake::check(&[source], &FeatureFlags::default());
     if checked.has_errors() {
         terminal::note("nothing was written, because the new pipeline would have these errors");
-        return Err(input::diagnostics_failure(&checked.diagnostics).hint(DETECT_HINT));
+        return Err(exit::diagnostics_failure(&checked.diagnostics).hint(DETECT_HINT));
     }
     Ok(plan)
 }

@@ -7,9 +7,8 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
+use tenon_process::exit::{Exit, Failure};
 use tenon_tekton::codes::TOO_LARGE_EXPANSION;
-
-use crate::exit::{Exit, Failure};
 
 const MAX_CPU_SECONDS: i64 = 10;
 const MAX_MEMORY_BYTES: usize = 320 << 20;
@@ -22,7 +21,7 @@ pub(super) fn with_limits<T>(work: impl FnOnce() -> T) -> T {
         while ended.recv_timeout(CHECK_INTERVAL) == Err(RecvTimeoutError::Timeout) {
             let cpu_seconds = clock_gettime(ClockId::ProcessCPUTime).tv_sec;
             if let Some(failure) = check(cpu_seconds, used_memory().unwrap_or(0)) {
-                crate::print_failure(&failure);
+                tenon_process::exit::print_failure(&failure);
                 std::process::exit(failure.exit as i32);
             }
         }

@@ -5,10 +5,9 @@ use std::path::Path;
 use std::sync::OnceLock;
 
 use tenon_client::Access;
+use tenon_process::exit::{Exit, Failure};
 
-use crate::exit::{Exit, Failure};
-use crate::input;
-use crate::login::{Credentials, saved_login};
+use super::saved_tokens::{Credentials, saved_login};
 
 static ACCESS: OnceLock<Access> = OnceLock::new();
 
@@ -32,7 +31,7 @@ pub fn set_access(
 /// Reads the file of `--ca`.
 pub fn read_authorities(ca: Option<&Path>) -> Result<Option<String>, Failure> {
     let read = |path: &Path| {
-        input::read_text(path).map_err(|error| {
+        tenon_input::read_text(path).map_err(|error| {
             Failure::new(Exit::Usage, format!("cannot read {}: {error}", path.display()))
         })
     };

@@ -6,10 +6,11 @@ use futures_util::future::join_all;
 use tenon_client::Error;
 use tenon_client::connect::urls;
 use tenon_client::proxy::{Proxy, ProxySettings};
+use tenon_process::exit::Failure;
+use tenon_process::runtime;
 use tenon_task::doctor::Check;
 
-use super::{access, runtime};
-use crate::exit::Failure;
+use super::access;
 
 /// Timeout for testing the connection to one coordinator.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(15);

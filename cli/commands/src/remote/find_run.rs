@@ -4,12 +4,12 @@
 //! a run, because it is what a shell leaves of an unquoted `shop/ci #4`.
 
 use tenon_client::Client;
+use tenon_process::exit::{Exit, Failure};
 use tenon_proto::control::v1::{GetRunRequest, ListRunsRequest, Run};
 use tenon_proto::run_name::RunName;
 
 use super::names::{PipelineName, choose_only};
 use crate::codes;
-use crate::exit::{Exit, Failure};
 
 /// The number of characters in the ID of a run.
 const ID_LENGTH: usize = 26;

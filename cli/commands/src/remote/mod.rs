@@ -3,22 +3,16 @@
 //! The crate `client` implements the connection, including retries.
 
 mod access;
-mod clean_upload;
-mod cluster_runs;
 mod connection_check;
-mod event_position;
-mod event_stream;
+pub mod event_position;
+pub mod event_stream;
 mod find_run;
 mod names;
 mod notice_output;
-mod reachable_objects;
-mod secret_check;
-mod secret_files;
-mod submit_run;
+pub mod saved_tokens;
 mod summary_events;
 mod transfer;
-mod upload;
-mod upload_selection;
+pub mod upload;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,19 +20,14 @@ use std::time::Duration;
 use futures_util::future::LocalBoxFuture;
 use tenon_client::{Client, Notice, Options};
 use tenon_history::default_state_dir;
-
-use crate::codes;
-use crate::exit::{Exit, Failure};
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::runtime;
 
 pub use access::{access, read_authorities, set_access};
-pub use clean_upload::{CleanUpload, UploadRequest, copy_failure, report_differences};
-pub use cluster_runs::ClusterRuns;
 pub use connection_check::check_connections;
 pub use find_run::{find_run, is_run_id};
 pub use names::{NameKind, PipelineName, Purpose, resolve_name, warn_about_unused_namespace};
 pub use notice_output::NoticeOutput;
-pub use secret_files::SecretFiles;
-pub use submit_run::submit_runs;
 pub use transfer::{TransferError, transfer};
 
 /// The name of the file that caches the most recently responsive coordinators, so that the next
@@ -97,7 +86,7 @@ fn connect<T>(
 impl Remote {
     /// Creates a lazy connection, which connects on the first request. Must be called inside an
     /// async runtime.
-    fn new(servers: &str, patience: Duration, quiet: bool) -> Result<Remote, Failure> {
+    pub fn new(servers: &str, patience: Duration, quiet: bool) -> Result<Remote, Failure> {
         let notices = Arc::new(NoticeOutput::default());
         let output = Arc::clone(&notices);
         let on_notice = Arc::new(move |notice| match notice {
@@ -113,73 +102,8 @@ impl Remote {
     }
 }
 
-/// Creates an async runtime that uses only the current thread.
-pub fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
-    tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| {
-        Failure::new(Exit::Environment, format!("cannot start the async runtime: {error}"))
-    })
-}
-
 /// Returns the error for a command that needs a cluster, but was called without `--server`.
 pub fn needs_cluster(command: &str) -> Failure {
     Failure::new(Exit::Usage, format!("`tenon {command}` needs a cluster"))
         .hint("sign in with `tenon login URL`, or set --server http://HOST:7070 or TENON_SERVER")
-}
-
-impl From<tenon_client::Error> for Failure {
-    fn from(error: tenon_client::Error) -> Failure {
-        let family = error.code().split('/').next().unwrap_or_default();
-        let exit = match (family, error.code()) {
-            ("invalid", codes::INVALID_MANIFEST | codes::INVALID_NOTHING_TO_RUN) => {
-                Exit::Validation
-            }
-            ("invalid" | "not-found" | "conflict" | "gone" | "too-large", _) => Exit::Usage,
-            (
-                "unavailable" | "deadline" | "overloaded" | "denied" | "unauthenticated"
-                | "unsupported",
-                _,
-            ) => Exit::Environment,
-            _ => Exit::Internal,
-        };
-        let mut text = format!("{error} [{}]", error.code());
-        for detail in error.details() {
-            let place = match (detail.file.as_str(), detail.line) {
-                ("", _) => String::new(),
-                (file, 0) => format!("{file}: "),
-                (file, line) => format!("{file}:{line}:{}: ", detail.column),
-            };
-            let detail = format!("{place}{}", detail.message);
-            // The detail repeats the message if only one field is invalid.
-            if !text.contains(&detail) {
-                text.push_str(&format!("\n  {detail}"));
-            }
-        }
-        let failure = Failure { code: Some(error.code().to_owned()), ..Failure::new(exit, text) };
-        match error.hint() {
-            Some(hint) => failure.hint(hint),
-            None => failure,
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use tenon_proto::control::v1::{Detail, Error as Wire};
-
-    #[test]
-    fn details_are_only_printed_if_they_add_information() {
-        let detail = |file: &str, message: &str| Detail {
-            file: file.to_owned(),
-            line: 3,
-            column: 1,
-            message: message.to_owned(),
-            ..Detail::default()
-        };
-        let details = vec![detail("", "no such thing"), detail("a.yaml", "no such thing")];
-        let message = "no such thing".to_owned();
-        let wire = Wire { code: "not-found/thing".to_owned(), message, details, ..Wire::default() };
-        let failure = Failure::from(tenon_client::Error::Refused(Box::new(wire)));
-        assert_eq!(failure.message, "no such thing [not-found/thing]\n  a.yaml:3:1: no such thing");
-    }
 }

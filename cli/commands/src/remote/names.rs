@@ -7,13 +7,14 @@
 use std::collections::BTreeSet;
 
 use tenon_client::Client;
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::terminal;
 use tenon_proto::control::v1::{
     ListClaimsRequest, ListListenersRequest, ListRepositoriesRequest, ListRunsRequest,
     ListSchedulesRequest, ListSecretsRequest, RoleGrant, WhoAmIRequest,
 };
 
-use crate::exit::{Exit, Failure};
-use crate::{codes, terminal};
+use crate::codes;
 
 /// The maximum number of choices that a message lists.
 const MAX_CHOICES: usize = 10;

@@ -3,7 +3,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use crate::terminal;
+use tenon_process::terminal;
 
 /// Prints notes for the user, either on stderr or inside a live display.
 #[derive(Default)]

@@ -10,7 +10,7 @@ use tenon_proto::control::v1::{EventBatch, SubscribeRequest};
 
 use super::event_position;
 use super::event_stream::BatchSender;
-use crate::logs::EVENT_KINDS;
+use crate::event_kinds::EVENT_KINDS;
 
 /// The fields of a `step-end` event that determine which of the step's log lines to fetch.
 #[derive(Deserialize)]

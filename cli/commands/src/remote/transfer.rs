@@ -7,6 +7,9 @@ use std::time::Duration;
 
 use tenon_blobs::{ChunkId, ChunkStore, EncodedChunk, Error, Options};
 use tenon_client::{Client, Error as ClientError};
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::signals::Signals;
+use tenon_process::terminal;
 use tenon_proto::agent::v1::{ChunkIds, Chunks, PackedChunk};
 use tenon_proto::control::v1::GetArtifactChunksRequest;
 use tokio::runtime::Handle;
@@ -15,9 +18,6 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at};
 use tokio_util::sync::CancellationToken;
 
 use super::Remote;
-use crate::exit::{Exit, Failure};
-use crate::signals::Signals;
-use crate::terminal;
 
 /// The maximum number of chunk IDs in one request. A chunk is a part of a file.
 const MAX_IDS_PER_REQUEST: usize = 4096;

@@ -7,17 +7,18 @@ use std::path::Path;
 use std::sync::atomic::Ordering;
 
 use tenon_blobs::{ChunkStore, Options, SaveResult};
+use tenon_engine::declared_paths::CLEAN_COPY;
+use tenon_input::ResolvedPath;
 use tenon_intake::{directory, is_directory, sent};
+use tenon_process::exit::Failure;
+use tenon_process::signals::Signals;
+use tenon_process::terminal;
+use tenon_protect::upload::{CleanUpload, IGNORE_FILE, OmittedFiles, SecretFiles, UploadRequest};
+use tenon_proto::control::v1::GetRunObjectsRequest;
 use tenon_reporter::pretty::format_size;
 
-use super::clean_upload::{CleanUpload, UploadRequest};
+use super::Remote;
 use super::transfer::{TransferError, transfer};
-use super::upload_selection::{IGNORE_FILE, OmittedFiles};
-use super::{Remote, SecretFiles};
-use crate::exit::Failure;
-use crate::input::ResolvedPath;
-use crate::signals::Signals;
-use crate::terminal;
 
 /// Uploads the local directories that the user has bound to workspaces. Returns the workspaces for the
 /// run request, which refer to the uploaded files. For the workspaces in `clean`, uploads a clean copy.
@@ -111,4 +112,14 @@ fn format_summary(name: &str, saved: &SaveResult, omitted: &OmittedFiles) -> Str
         text.push_str(&format!("; {} files changed during the upload", saved.changed));
     }
     text
+}
+
+/// Returns the workspaces that the annotations of an earlier run name.
+pub async fn find_clean_copies(remote: &Remote, run: &str) -> Result<Vec<String>, Failure> {
+    let request = GetRunObjectsRequest { id: run.to_owned() };
+    let yaml = remote.client.get_run_objects(request).await?.yaml;
+    let values =
+        yaml.lines().filter_map(|line| line.trim().strip_prefix(CLEAN_COPY)?.strip_prefix(':'));
+    let names = values.flat_map(|value| value.split(','));
+    Ok(names.map(|name| name.trim_matches([' ', '"', '\'']).to_owned()).collect())
 }

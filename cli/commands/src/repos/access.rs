@@ -1,11 +1,11 @@
 //! Adds a repository only if the cluster can access it with the given URL and credentials.
 
 use tenon_client::Client;
+use tenon_process::exit::{Exit, Failure};
 use tenon_proto::control::v1::{AddRepositoryRequest, AddRepositoryResponse, RepositoryCheck};
 
-use super::start::with_server_timeout;
 use crate::codes;
-use crate::exit::{Exit, Failure};
+use crate::started_run::with_server_timeout;
 
 /// The checks that fail if the URL or the credentials are wrong, with the most specific one first.
 const ACCESS_CHECKS: [&str; 3] = ["app", "token", "git"];

@@ -1,21 +1,17 @@
 //! The second part of `tenon repos add`: lets the cluster check the repository, set up its webhook
 //! and start its first run. Prints only to stderr, because scripts read the secret from stdout.
 
-use std::time::Duration;
-
 use tenon_client::Client;
+use tenon_process::confirmation::confirm;
+use tenon_process::exit::Failure;
+use tenon_process::terminal;
 use tenon_proto::control::v1::{ConnectRepositoryRequest, ConnectRepositoryResponse, Repository};
 use tenon_reporter::pretty::wrap;
 
 use super::access::find_problem;
 use super::{format_checks, format_deliveries};
 use crate::args::{Output, ReposAddArgs};
-use crate::exit::Failure;
-use crate::input::confirmation::confirm;
-use crate::terminal;
-
-/// The timeout for a request during which the cluster contacts a repository's server.
-pub const SERVER_TIMEOUT: Duration = Duration::from_secs(60);
+use crate::started_run::with_server_timeout;
 
 fn is_interactive(args: &ReposAddArgs) -> bool {
     terminal::can_ask() && args.output == Output::Pretty
@@ -33,7 +29,7 @@ pub async fn connect(
     name: &str,
     args: &ReposAddArgs,
 ) -> Result<ConnectRepositoryResponse, Failure> {
-    let client = client.with_time(SERVER_TIMEOUT, SERVER_TIMEOUT);
+    let client = with_server_timeout(client);
     let is_interactive = is_interactive(args);
     let request = ConnectRepositoryRequest {
         name: name.to_owned(),

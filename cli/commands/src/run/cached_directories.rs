@@ -4,9 +4,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use tenon_local::LocalCoordinator;
-
-use crate::signals::Signals;
-use crate::terminal;
+use tenon_process::signals::Signals;
+use tenon_process::terminal;
 
 /// The time after which the user is told why the command has not ended yet.
 const NOTE_DELAY: Duration = Duration::from_secs(1);

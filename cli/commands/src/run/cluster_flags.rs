@@ -6,10 +6,10 @@
 
 use clap::ArgMatches;
 use clap::parser::ValueSource;
+use tenon_process::exit::{Exit, Failure};
 
 use crate::args::{BackendChoice, Command, OnFailureChoice, RunArgs, RunsArgs, RunsCommand};
 use crate::codes;
-use crate::exit::{Exit, Failure};
 
 /// The options of `tenon run` that the agents of a cluster set themselves.
 const AGENT_OPTIONS: [&str; 4] = ["image_map", "allow_image", "pids_limit", "step_memory_mib"];

@@ -6,12 +6,12 @@
 use serde::Serialize;
 use tenon_engine::Time;
 use tenon_history::StoredEvent;
+use tenon_process::terminal;
 use tenon_reporter::filter::Filter;
 use tenon_reporter::follow::EventDisplay;
 use tenon_reporter::json::JsonLineWriter;
 
 use super::display::ProgressSource;
-use crate::terminal;
 
 /// A JSON output line that reports the progress of setup work, such as an image download. The field
 /// order is part of the documented format.

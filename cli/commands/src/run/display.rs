@@ -9,6 +9,7 @@ use std::thread::{self, JoinHandle};
 
 use tenon_engine::Time;
 use tenon_history::RunReader;
+use tenon_process::terminal;
 use tenon_reporter::filter::Filter;
 use tenon_reporter::follow::{EventDisplay, FollowResult, Screen, Terminal, follow};
 use tenon_reporter::json::JsonLineWriter;
@@ -16,9 +17,8 @@ use tenon_reporter::pretty::{Options, Size};
 use tokio::sync::oneshot;
 
 use super::debug_lines::JsonWithDebugLines;
-use super::terminal_lock::{PausableDisplay, TerminalLock};
 use crate::args::{Output, RunArgs};
-use crate::terminal;
+use crate::step_shell::terminal_lock::{PausableDisplay, TerminalLock};
 
 /// The progress of a task's setup work, such as an image download, as `(TaskRun name, description,
 /// completed, total)`.

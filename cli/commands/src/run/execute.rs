@@ -1,16 +1,26 @@
 //! Executes runs on this machine, one after the other. For this purpose, this process contains a
 //! coordinator and an agent.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use tenon_agent::{Agent, AgentOptions, detect};
+use tenon_engine::RunId;
 use tenon_engine::command::{CancelMode, RunObject};
-use tenon_engine::{RunId, Submission};
 use tenon_history::TaskCounts;
+use tenon_input::Project;
+use tenon_input::references::omit_reported_errors;
 use tenon_intake::PreparedRun;
 use tenon_linux_backend::IMAGES_IGNORED_NOTE;
 use tenon_local::{AgentLink, FinishedRun, LocalCoordinator, LocalOptions, RunHandle};
+use tenon_process::command_text::state_dir_flag;
+use tenon_process::exit::{Exit, Failure, state_directory_failure};
+use tenon_process::signals::{ShutdownMode, Signals};
+use tenon_process::{machine, random, runtime, terminal};
+use tenon_protect::{
+    SaveOptions, SavedState, clean_up_and_reclaim, enforce_read_only, reclaim_ownership,
+    report_changes, save_before, writable_directories,
+};
 use tenon_replica::history::objects_to_yaml;
 use tenon_reporter::follow::FollowResult;
 use tenon_task::backend::Backend;
@@ -22,29 +32,21 @@ use tokio::sync::{broadcast, mpsc};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use super::backend::{self, BackendConfig};
 use super::cached_directories::{collect_garbage, wait_for_saves, with_note};
 use super::display::{ProgressSource, RunDisplay, start_display};
 use super::external_requests::ExternalRequests;
 use super::failure_hints::find_hints;
-use super::host_fallback::{self, RequiredImages};
 use super::missing_rights::check_rights;
-use super::next_commands::{NextCommands, state_dir_flag};
+use super::next_commands::NextCommands;
 use super::{RunSettings, exit_code, open_store, otlp_logs, otlp_traces, watch, worktree};
 use crate::args::{BackendChoice, OnFailureChoice, Output};
-use crate::exit::{Exit, Failure, state_directory_failure};
-use crate::policy::{add_workspaces, create_policy};
-use crate::protect::{
-    SavedState, clean_up_and_reclaim, enforce_read_only, find_uncopied_directory,
-    reclaim_ownership, report_changes, save_before, writable_directories,
-};
-use crate::references::omit_reported_errors;
-use crate::runs::cancel::CancelRequest;
-use crate::runs::rerun::StoredRequest;
-use crate::runs::{Project, find_run};
-use crate::shell::{FailureShells, shell_command};
-use crate::signals::{ShutdownMode, Signals};
-use crate::{machine, random, terminal};
+use crate::backend::host_fallback::{self, RequiredImages};
+use crate::backend::{self, BackendConfig};
+use crate::policy::{add_workspaces, create_policy, granted_directories};
+use crate::run_source::{CancelRequest, find_run};
+use crate::step_shell::on_failure::FailureShells;
+use crate::step_shell::select_step::shell_command;
+use crate::stored_request::StoredRequest;
 
 /// The capacity of the message channels between the in-process coordinator and agent.
 const CHANNEL_CAPACITY: usize = 64;
@@ -60,7 +62,7 @@ pub fn execute(settings: &RunSettings, prepared: Vec<PreparedRun>) -> Result<Exi
     for run in &prepared {
         settings.args.claims.check(&settings.state_dir, &run.submission)?;
     }
-    start_runtime()?.block_on(run_all(settings, prepared))
+    runtime()?.block_on(run_all(settings, prepared))
 }
 
 /// Returns whether `--host-fallback` applies to the runs, because an image cannot be fetched.
@@ -70,13 +72,7 @@ pub fn needs_host(settings: &RunSettings, prepared: &[PreparedRun]) -> Result<bo
     }
     let config = backend_config(settings, prepared)?;
     let images = RequiredImages::of_runs(prepared);
-    start_runtime()?.block_on(host_fallback::needs_host(&config, &images))
-}
-
-fn start_runtime() -> Result<tokio::runtime::Runtime, Failure> {
-    tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|error| {
-        Failure::new(Exit::Environment, format!("cannot start the async runtime: {error}"))
-    })
+    runtime()?.block_on(host_fallback::needs_host(&config, &images))
 }
 
 async fn run_all(settings: &RunSettings, mut prepared: Vec<PreparedRun>) -> Result<Exit, Failure> {
@@ -235,10 +231,15 @@ impl Session<'_> {
         }
         let backend = Arc::clone(&self.backend);
         watch::report_run(run.submission.run_id, writable_directories(&run.submission));
-        let mut before =
-            save_before(self.settings, &run.submission, backend, &mut self.signals).await?;
+        let options = SaveOptions {
+            state_dir: &self.settings.state_dir,
+            limits: self.settings.args.protect.to_settings(),
+            secrets: &self.settings.secrets,
+            quiet: self.settings.args.quiet,
+        };
+        let mut before = save_before(&options, &run.submission, backend, &mut self.signals).await?;
         let end = self.show(run, &mut before, is_last).await;
-        before.finish(&self.settings.state_dir, &mut self.signals).await;
+        before.finish(&self.settings.state_dir, watch::is_watched(), &mut self.signals).await;
         let (exit, commands) = end?;
         commands.print();
         Ok(exit)
@@ -260,7 +261,7 @@ impl Session<'_> {
         let args = &self.settings.args;
         let remarks = progress_source(self.local.progress(), run.submission.run_id);
         let store = open_store(&self.settings.state_dir);
-        let request = StoredRequest::new(&run, self.settings);
+        let request = StoredRequest::new(&run, args, &self.settings.secrets);
         let has_clean_copies = !tenon_intake::clean_copies(&run.submission).is_empty();
         before.bind_copies(&mut run.submission);
         let handle =
@@ -483,20 +484,6 @@ fn backend_config<'a>(
         tell: (chosen_by_tenon && !args.quiet) || args.debug,
         on_failure: None,
     })
-}
-
-/// Returns the directories that the user has bound with `-w`, and that steps may therefore mount.
-///
-/// The paths come from the prepared run, which has been checked. Resolving the options again could
-/// give other paths.
-pub fn granted_directories(
-    workspaces: &[String],
-    submission: &Submission,
-) -> impl Iterator<Item = String> {
-    let names = workspaces.iter().filter_map(|workspace| Some(workspace.split_once('=')?.0));
-    let names: BTreeSet<&str> = names.collect();
-    let paths = names.into_iter().filter_map(|name| find_uncopied_directory(submission, name));
-    paths.map(|path| path.to_string_lossy().into_owned())
 }
 
 /// Returns how many task attempts can run at the same time: the value of `--parallel`, or a default

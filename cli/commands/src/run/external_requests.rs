@@ -6,12 +6,11 @@ use std::collections::BTreeSet;
 use tenon_engine::RunId;
 use tenon_history::Store;
 use tenon_local::LocalCoordinator;
+use tenon_process::exit::Failure;
+use tenon_process::signals::listen;
 use tokio::signal::unix::{Signal, SignalKind};
 
-use crate::exit::Failure;
-use crate::runs::approval::ApprovalDecision;
-use crate::runs::cancel::CancelRequest;
-use crate::signals::listen;
+use crate::run_source::{ApprovalDecision, CancelRequest};
 
 /// Receives requests of other `tenon` processes to cancel a run or to approve a task.
 pub struct ExternalRequests {

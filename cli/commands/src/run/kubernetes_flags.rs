@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use tenon_intake::PreparedRun;
+use tenon_process::exit::{Exit, Failure};
 
 use crate::args::{BackendChoice, RunArgs};
-use crate::exit::{Exit, Failure};
 use crate::{codes, config};
 
 /// Fails if the user has typed a flag that has no effect with the selected backend. Some flags only

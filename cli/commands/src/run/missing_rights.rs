@@ -5,13 +5,12 @@
 
 use tenon_engine::resolved::Reference;
 use tenon_engine::{RunObject, Submission};
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::terminal;
 use tenon_task::policy::{Policy, REJECTION_REASON};
 use tenon_tekton::pod::{Pod, merge_template};
 use tenon_tekton::taskrun::merge_pod_templates;
 use tenon_tekton::v1::{Param, PipelineRunSpec, PipelineTask};
-
-use crate::exit::{Exit, Failure};
-use crate::terminal;
 
 /// Fails if the run would fail because this machine refuses one of its tasks. Only warns about a
 /// task that may be skipped, or whose failure is ignored, and adds that warning to the run.

@@ -1,43 +1,46 @@
 //! The command `tenon run`: reads the files, selects the runs, executes them on this machine or a
 //! cluster, and shows their progress.
 
-pub mod backend;
 mod cached_directories;
+mod claims;
 pub mod cluster_flags;
 mod debug_lines;
-pub mod display;
+mod display;
 mod execute;
 mod external_requests;
 mod failure_hints;
-pub mod host_fallback;
 mod kubernetes_flags;
 mod missing_rights;
-pub mod next_commands;
+mod next_commands;
 mod otlp_logs;
 mod otlp_traces;
-pub mod prepare;
-pub mod terminal_lock;
+mod prepare;
+mod submit_run;
 mod unused_secrets;
-pub mod watch;
-pub mod worktree;
+mod watch;
+mod worktree;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use tenon_engine::event::Status;
 use tenon_engine::outcome::RunOutcome;
 use tenon_history::Store;
+use tenon_input::pipelines_as_code::{self, RunFiles, RunGroup};
+use tenon_input::secrets::locate_secrets;
+use tenon_input::{Project, references};
 use tenon_intake::FetchedReferencesByKey;
+use tenon_process::exit::{Exit, Failure};
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::load::{Source, load, replace_cluster_tasks};
 
 use crate::args::{BackendChoice, RunArgs};
-use crate::exit::{Exit, Failure};
-use crate::pipelines_as_code::{RunFiles, RunGroup};
-use crate::runs::Project;
-use crate::{claims, input, pipelines_as_code, references, remote, shell};
-
-pub use execute::{execute, granted_directories};
+use crate::local_claims::create_if_missing;
+use crate::remote;
+use crate::run_request::create_request;
+use crate::step_shell::on_failure::check_terminal;
 use prepare::{PreparedRequest, PreparedRequests};
+
+pub use execute::execute;
 
 /// The settings that all runs of a `tenon run` command share.
 pub struct RunSettings {
@@ -61,10 +64,10 @@ pub fn execute_command(
     server: Option<&str>,
     state_dir: std::path::PathBuf,
 ) -> Result<Exit, Failure> {
-    shell::check_terminal(&args.on_failure, server)?;
+    check_terminal(&args.on_failure, server)?;
     kubernetes_flags::check_flags(&args, server)?;
     if server.is_some() && args.otlp_endpoint.is_some() && !args.quiet {
-        crate::terminal::note(
+        tenon_process::terminal::note(
             "warning: --otlp-endpoint has no effect with --server; give this option to the coordinators instead",
         );
     }
@@ -77,15 +80,15 @@ pub fn execute_command(
         return watch::watch_files(&args, server, &state_dir);
     }
     let stored = server.filter(|_| runs_stored_pipeline(&args));
-    let bound = input::bound_directories(&args.workspace);
+    let bound = tenon_input::bound_directories(&args.workspace);
     let files = if stored.is_some() {
         Vec::new()
     } else {
-        input::read_sources_of_run(&args.files.file, &bound)?
+        tenon_input::read_sources_of_run(&args.files.file, &bound)?
     };
-    let sources = input::secrets::add_secrets(files, &args.secrets)?;
-    input::feature_flags::add_policies(&mut args.files.feature_flag, &sources)?;
-    let flags = input::feature_flags::parse_flags(&args.files.feature_flag)?;
+    let sources = tenon_input::secrets::add_secrets(files, &args.secrets.secret)?;
+    tenon_input::feature_flags::add_policies(&mut args.files.feature_flag, &sources)?;
+    let flags = tenon_input::feature_flags::parse_flags(&args.files.feature_flag)?;
     if let Some(server) = stored {
         let settings = RunSettings {
             args,
@@ -94,7 +97,7 @@ pub fn execute_command(
             secrets: BTreeMap::new(),
             reported_errors: Vec::new(),
         };
-        let mut request = prepare::create_request(&settings, sources)?;
+        let mut request = create_request(&settings.args, &settings.flags, sources)?;
         request.for_cluster = kubernetes_flags::uses_kubernetes(&settings.args, stored);
         // Only the cluster knows the stored Pipeline, and which params it requires.
         let answers = FetchedReferencesByKey::new();
@@ -105,11 +108,16 @@ pub fn execute_command(
             for claim in sources.filter_map(tenon_intake::claim) {
                 claims::create_in_cluster_if_missing(&remote, namespace, claim).await?;
             }
-            remote::submit_runs(&remote, &settings, std::slice::from_ref(&request)).await
+            submit_run::submit_runs(&remote, &settings, std::slice::from_ref(&request)).await
         });
     }
     let selected: BTreeSet<String> = sources.iter().map(|source| source.name.clone()).collect();
-    let files = pipelines_as_code::prepare_files(&args, &flags, &state_dir, sources)?;
+    let files = pipelines_as_code::prepare_files(
+        &prepare::run_selection(&args),
+        &flags,
+        &state_dir,
+        sources,
+    )?;
     execute_files(args, flags, files, &selected, server, state_dir)
 }
 
@@ -121,11 +129,11 @@ pub fn execute_sources(
     server: Option<&str>,
     state_dir: std::path::PathBuf,
 ) -> Result<Exit, Failure> {
-    shell::check_terminal(&args.on_failure, server)?;
+    check_terminal(&args.on_failure, server)?;
     kubernetes_flags::check_flags(&args, server)?;
-    let sources = input::secrets::add_secrets(sources, &args.secrets)?;
-    input::feature_flags::add_policies(&mut args.files.feature_flag, &sources)?;
-    let flags = input::feature_flags::parse_flags(&args.files.feature_flag)?;
+    let sources = tenon_input::secrets::add_secrets(sources, &args.secrets.secret)?;
+    tenon_input::feature_flags::add_policies(&mut args.files.feature_flag, &sources)?;
+    let flags = tenon_input::feature_flags::parse_flags(&args.files.feature_flag)?;
     let selected = sources.iter().map(|source| source.name.clone()).collect();
     let files = RunFiles { files: vec![RunGroup { sources, run: None }], ..RunFiles::default() };
     execute_files(args, flags, files, &selected, server, state_dir)
@@ -149,7 +157,14 @@ fn execute_files(
     // A cluster may have stored the Tasks that are missing in the files.
     if server.is_none() && !args.resolvers.fetch_tasks {
         let groups = files.iter().map(|group| &group.sources[..]);
-        args.resolvers.fetch_tasks = references::offer_missing_tasks(&args, &flags, groups);
+        let (pipeline, task) = (args.pipeline.as_deref(), args.task.as_deref());
+        args.resolvers.fetch_tasks = references::offer_missing_tasks(
+            &args.resolvers.to_options(),
+            pipeline,
+            task,
+            &flags,
+            groups,
+        );
     }
     let settings = RunSettings {
         args,
@@ -164,16 +179,21 @@ fn execute_files(
         let mut sources = group.sources;
         if settings.args.resolvers.fetch_tasks {
             sources = sources.iter().map(replace_cluster_tasks).collect();
-            let (args, bundle) = (&settings.args.resolvers, load(&sources, &settings.flags).bundle);
-            sources.extend(references::fetch_missing_tasks(args, &settings.state_dir, &bundle)?);
+            let resolvers = settings.args.resolvers.to_options();
+            let bundle = load(&sources, &settings.flags).bundle;
+            sources.extend(references::fetch_missing_tasks(
+                &resolvers,
+                &settings.state_dir,
+                &bundle,
+            )?);
         }
-        let mut request = prepare::create_request(&settings, sources)?;
+        let mut request = create_request(&settings.args, &settings.flags, sources)?;
         request.run = group.run;
         // The selected task or pipeline does not need to use the param.
         if watch::enable_incremental_builds(&mut request)
             && given.insert(watch::INCREMENTAL_PARAM.to_owned())
         {
-            crate::terminal::note(
+            tenon_process::terminal::note(
                 "--watch builds incrementally; for the result of a fresh clone, add -p incremental=false",
             );
         }
@@ -195,11 +215,11 @@ fn report_invalid_runs(
     ready: &PreparedRequests,
 ) -> Result<Option<Exit>, Failure> {
     let Some(last) = failures.pop() else { return Ok(None) };
-    failures.iter().for_each(crate::print_failure);
+    failures.iter().for_each(tenon_process::exit::print_failure);
     if args.event.event.is_none() || ready.runs.is_empty() {
         return Err(last);
     }
-    crate::print_failure(&last);
+    tenon_process::exit::print_failure(&last);
     Ok(Some(last.exit))
 }
 
@@ -233,7 +253,7 @@ fn execute_requests(
                 )
                 .await?;
             }
-            remote::submit_runs(&remote, &settings, &requests).await
+            submit_run::submit_runs(&remote, &settings, &requests).await
         }),
         None if settings.args.detach => Err(remote::needs_cluster("run --detach")),
         None => {
@@ -249,7 +269,7 @@ fn execute_requests(
             access.project = Project::current().map(|project| project.directory());
             for (namespace, claim) in claims {
                 let project = access.project.as_deref();
-                claims::create_if_missing(&settings.state_dir, namespace, claim, project)?;
+                create_if_missing(&settings.state_dir, namespace, claim, project)?;
                 if settings.args.typed.workspaces {
                     access.named.insert(format!("{namespace}/{claim}"));
                 }
@@ -258,13 +278,12 @@ fn execute_requests(
                 for claim in run.defined_claims() {
                     let namespace = &run.run.metadata().namespace;
                     let project = access.project.as_deref();
-                    claims::create_if_missing(&settings.state_dir, namespace, &claim, project)?;
+                    create_if_missing(&settings.state_dir, namespace, &claim, project)?;
                 }
             }
             if prepared.iter().any(|run| !run.materials.secrets.is_empty()) {
                 let is_selected = |name: &str| selected.contains(name);
-                let secrets =
-                    requests.iter().map(|it| prepare::locate_secrets(&it.request, is_selected));
+                let secrets = requests.iter().map(|it| locate_secrets(&it.request, is_selected));
                 settings.secrets = secrets.flatten().collect();
             }
             if settings.args.host_fallback && execute::needs_host(&settings, &prepared)? {
@@ -280,7 +299,7 @@ fn execute_requests(
 /// it gives a name but no files, and the local project does not define that name.
 fn runs_stored_pipeline(args: &RunArgs) -> bool {
     let name = args.pipeline.as_ref().or(args.task.as_ref());
-    args.files.file.is_empty() && name.is_some_and(|name| !input::may_define(name))
+    args.files.file.is_empty() && name.is_some_and(|name| !tenon_input::may_define(name))
 }
 
 /// Returns the exit code of `tenon run` for the result of a run. docs/reference/events.md describes the

@@ -1,12 +1,11 @@
 //! Suggests the commands with which the user can examine and repeat a failed run.
 
-use std::path::Path;
-
 use tenon_intake::is_directory;
+use tenon_process::command_text::quote;
+use tenon_process::exit::Exit;
+use tenon_process::terminal;
 
 use super::watch::is_watched;
-use crate::exit::Exit;
-use crate::terminal;
 
 /// The follow-up commands suggested to the user at the end of a run.
 #[derive(Default)]
@@ -50,29 +49,9 @@ impl NextCommands {
     }
 }
 
-/// Returns the flag `--state-dir` for commands that are suggested to the user. Empty if the default
-/// directory is used.
-pub fn state_dir_flag(state_dir: &Path) -> String {
-    let default = std::path::absolute(tenon_history::default_state_dir());
-    match default.is_ok_and(|default| default == state_dir) {
-        true => String::new(),
-        false => format!(" --state-dir {}", quote(&state_dir.display().to_string())),
-    }
-}
-
 /// Returns the `-w` flags with which a rerun on a cluster uploads the current files of the
 /// directories again.
 pub fn upload_flags(workspaces: &[String]) -> String {
     let is_uploaded = |it: &&String| it.split_once('=').is_some_and(|(_, it)| is_directory(it));
     workspaces.iter().filter(is_uploaded).map(|it| format!(" -w {}", quote(it))).collect()
-}
-
-/// Quotes an argument for a shell if it contains special characters.
-pub fn quote(argument: &str) -> String {
-    // `shlex` would also quote common arguments such as `source=.`, which makes them harder to read.
-    if argument.chars().all(|c| c.is_alphanumeric() || "/._-=:,@+".contains(c)) {
-        return argument.to_owned();
-    }
-    let quoted = shlex::Quoter::new().allow_nul(true).quote(argument);
-    quoted.expect("only a null byte is an error, and it is allowed").into_owned()
 }

@@ -10,12 +10,12 @@ use std::time::Duration;
 
 use tenon_engine::{Kind, RunId};
 use tenon_history::{ReadResult, RunReader, StoredEvent};
+use tenon_process::terminal;
 use tenon_reporter::otlp::{Destination, ExportError, ExportProgress, LineExporter, Signal};
 use tokio::sync::oneshot;
 
 use super::open_store;
 use super::otlp_traces::EXPORT_TIMEOUT;
-use crate::terminal;
 
 /// The approximate amount of log output that one export request contains, in bytes.
 const BATCH_BYTES: usize = 256 << 10;

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use tenon_engine::RunId;
 use tenon_history::ReadResult;
+use tenon_process::terminal;
 use tenon_query::lines::ends_failed_step;
 use tenon_reporter::otlp::{Destination, Rejection, Signal, SpanExporter};
 use tenon_reporter::spans::{RunTrace, Span};
 
 use super::open_store;
-use crate::runs::LocalLogs;
-use crate::terminal;
+use crate::run_source::LocalLogs;
 
 /// The maximum time that an export to an OpenTelemetry backend delays the end of `tenon run`.
 pub const EXPORT_TIMEOUT: Duration = Duration::from_secs(5);

@@ -1,28 +1,23 @@
 //! Creates submissions of runs from the arguments and files of `tenon run`. The crate `intake`
 //! implements the conversion; this module prints its warnings.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::collections::BTreeSet;
 
 use tenon_engine::command::RunObject;
+use tenon_input::pipelines_as_code::RunSelection;
+use tenon_input::references::{self, RemarkPrinter};
+use tenon_intake::as_code::TriggerKind;
 use tenon_intake::{
-    self as intake, FetchedReferencesByKey, PreparedRun, RequestOrigin, RunRequest, UnusedArgument,
+    self as intake, FetchedReferencesByKey, PreparedRun, RunRequest, UnusedArgument,
     find_unmatched_values, unasked,
 };
-use tenon_tekton::load::{Document, Source};
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::terminal;
+use tenon_protect::{Access, check_selected_directories, workspace_access};
 use tenon_tekton::v1::ParamValue;
 
 use super::{RunSettings, unused_secrets};
-use crate::args::CommandLineOptions;
-use crate::exit::{Exit, Failure};
-use crate::input::secrets::is_secret_flag;
-use crate::input::stored_paths::path_to_store;
-use crate::protect::{Access, check_selected_directories, workspace_access};
-use crate::references::RemarkPrinter;
-use crate::{references, terminal};
-
-/// The stored location of a Secret whose file was not selected by the user, but by a reference.
-pub const REFERENCED_FILE: &str = "<referenced file>";
+use crate::args::{CommandLineOptions, EventChoice, RunArgs};
 
 /// All requests of a `tenon run` command after their files have been checked, and the runs that
 /// they start.
@@ -56,7 +51,7 @@ impl PreparedRequests {
         let (prepared, answers) = references::prepare_runs(
             &request,
             is_remote,
-            &settings.args.resolvers,
+            &settings.args.resolvers.to_options(),
             &settings.state_dir,
             &mut self.printer,
         )?;
@@ -156,107 +151,21 @@ fn check_unused_inputs(
     }
 }
 
-/// Returns the names of all Secrets in the pipeline files, and for each one the file that contains
-/// it.
-pub fn find_secrets(request: &RunRequest) -> BTreeMap<String, String> {
-    locate_secrets(request, |_| true)
-}
-
-/// Like [`find_secrets`], but only names the files that `is_selected` accepts. Secrets from other
-/// files get the location [`REFERENCED_FILE`].
-///
-/// A rerun reads its Secrets from these locations. An annotation can give a referenced file any name,
-/// so it could otherwise make a rerun read any file of the machine.
-pub fn locate_secrets(
-    request: &RunRequest,
-    is_selected: impl Fn(&str) -> bool,
-) -> BTreeMap<String, String> {
-    let bundle = intake::check(&request.sources, &request.flags).bundle;
-    let location = |document: &Document| match document.source.name.as_str() {
-        name if !is_selected(name) => REFERENCED_FILE.to_owned(),
-        name if name == "<stdin>" || is_secret_flag(name) => name.to_owned(),
-        name => path_to_store(Path::new(name)).display().to_string(),
-    };
-    bundle.of_kind("Secret").map(|it| (it.name().to_owned(), location(it))).collect()
-}
-
-/// Creates a request to start runs from the arguments of `tenon run` and the pipeline files.
-pub fn create_request(settings: &RunSettings, sources: Vec<Source>) -> Result<RunRequest, Failure> {
-    let args = &settings.args;
-    let params = args.param.iter().map(|text| {
-        parse_pair(text).filter(|(key, _)| !key.is_empty()).ok_or_else(|| {
-            Failure::new(Exit::Usage, format!("-p {text}: not of the form KEY=VALUE"))
-                .hint("for example -p revision=main")
-        })
-    });
-    let workspaces = args.workspace.iter().map(|text| {
-        parse_pair(text).filter(|(name, source)| !name.is_empty() && !source.is_empty()).ok_or_else(
-            || {
-                Failure::new(Exit::Usage, format!("-w {text}: not of the form NAME=SOURCE")).hint(
-                    "SOURCE is a directory, emptyDir, claim:NAME, configmap:NAME or secret:NAME",
-                )
-            },
-        )
-    });
-    Ok(RunRequest {
-        inherited_directories: Vec::new(),
-        repository: None,
-        sources,
+/// Returns the options that select runs in files for Pipelines-as-Code.
+pub fn run_selection(args: &RunArgs) -> RunSelection {
+    RunSelection {
+        files: args.files.file.clone(),
         pipeline: args.pipeline.clone(),
         task: args.task.clone(),
-        run: None,
-        params: params.collect::<Result<_, _>>()?,
-        workspaces: workspaces.collect::<Result<_, _>>()?,
-        namespace: args.namespace.clone().unwrap_or_else(|| "default".to_owned()),
-        timeout: args.timeout.clone(),
-        parallel: args.parallel,
-        cache: args.cache.mode().map(str::to_owned),
-        records_hosts: args.record_hosts,
-        for_cluster: None,
-        // Programs that are started as part of a trace receive its context in this variable.
-        traceparent: std::env::var("TRACEPARENT").ok(),
-        tracestate: std::env::var("TRACESTATE").ok(),
-        flags: settings.flags.clone(),
-        front: RequestOrigin::CommandLine,
-    })
-}
-
-fn parse_pair(text: &str) -> Option<(String, String)> {
-    text.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned()))
-}
-
-#[cfg(test)]
-mod tests {
-    use clap::Parser;
-
-    use super::*;
-    use crate::args::RunArgs;
-
-    #[derive(Parser)]
-    struct Line {
-        #[command(flatten)]
-        run: RunArgs,
-    }
-
-    fn parsed(words: &[&str]) -> Result<RunRequest, Failure> {
-        let line = Line::parse_from([&["run"], words].concat());
-        let settings = RunSettings {
-            args: line.run,
-            state_dir: std::path::PathBuf::new(),
-            flags: tenon_tekton::flags::FeatureFlags::default(),
-            secrets: BTreeMap::new(),
-            reported_errors: Vec::new(),
-        };
-        create_request(&settings, Vec::new())
-    }
-
-    #[test]
-    fn params_and_workspaces_are_split_at_the_first_equals_sign() {
-        let request = parsed(&["-p", "a=x=y", "-w", "src=."]).unwrap();
-        assert_eq!(request.params, [("a".to_owned(), "x=y".to_owned())]);
-        assert_eq!(request.workspaces, [("src".to_owned(), ".".to_owned())]);
-        for (flag, bad) in [("-p", "novalue"), ("-p", "=x"), ("-w", "src"), ("-w", "src=")] {
-            assert_eq!(parsed(&[flag, bad]).unwrap_err().exit, Exit::Usage, "{bad}");
-        }
+        run: args.event.run.clone(),
+        event: args.event.event.map(|event| match event {
+            EventChoice::Push => TriggerKind::Push,
+            EventChoice::PullRequest => TriggerKind::PullRequest,
+        }),
+        branch: args.event.branch.clone(),
+        payload: args.event.payload.clone(),
+        params: args.param.clone(),
+        namespace: args.namespace.clone(),
+        resolvers: args.resolvers.to_options(),
     }
 }

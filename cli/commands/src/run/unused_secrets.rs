@@ -3,9 +3,8 @@
 
 use serde_json::Value;
 use tenon_intake::{PreparedRun, did_you_mean};
-
-use crate::exit::{Exit, Failure};
-use crate::terminal;
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::terminal;
 
 /// Fails if a Secret given on the command line is not used by any run, because its name is probably
 /// misspelt.

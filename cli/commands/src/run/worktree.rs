@@ -4,9 +4,8 @@
 use std::path::{Path, PathBuf};
 
 use tenon_intake::directory;
-
-use crate::run::next_commands::quote;
-use crate::{input, terminal};
+use tenon_process::command_text::quote;
+use tenon_process::terminal;
 
 /// After a failed run, prints a hint if a workspace's Git repository was inaccessible to the steps.
 /// Does nothing for the host backend, whose steps are not confined to their workspaces.
@@ -32,7 +31,7 @@ pub fn explain_missing_repository(workspaces: &[String], backend: &str) {
 /// Otherwise returns `None`.
 fn find_external_repository(dir: &Path) -> Option<PathBuf> {
     let dir = dir.canonicalize().ok()?;
-    let note = input::ProjectDirectory::open(&dir).ok()?.read_text(&dir.join(".git")).ok()?;
+    let note = tenon_input::ProjectDirectory::open(&dir).ok()?.read_text(&dir.join(".git")).ok()?;
     let history = dir.join(note.strip_prefix("gitdir:")?.trim()).canonicalize().ok()?;
     (!history.starts_with(&dir)).then_some(history)
 }

@@ -1,60 +1,37 @@
 //! The command `tenon runs cancel`: cancels one run, or all runs that match a filter.
 
-use serde::{Deserialize, Serialize};
 use serde_json::json;
-use tenon_engine::RunId;
 use tenon_engine::command::CancelMode;
-use tenon_history::{RunFile, Store};
+use tenon_process::confirmation::confirm;
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::terminal;
 use tenon_proto::control::v1::{ListRunsRequest, Run};
 use tenon_tekton::names::without_random_suffix;
 
-use super::{RunOutput, RunSource, is_in_progress};
 use crate::args::{CancelChoice, RunsCancelArgs};
-use crate::exit::{Exit, Failure};
-use crate::input::confirmation::confirm;
-use crate::inspect::print_output;
+use crate::output::print_output;
 use crate::remote::PipelineName;
-use crate::terminal;
+use crate::run_source::{CancelRequest, RunOutput, RunSource, is_in_progress};
 
-/// A request to cancel a run, with all details.
-#[derive(Debug, Serialize, Deserialize)]
-pub struct CancelRequest {
-    /// What happens to the remaining tasks of the run, as defined by Tekton. For example, `finally`
-    /// tasks can still run.
-    pub mode: CancelMode,
-    /// Whether to kill running steps immediately, instead of giving them time to end.
-    pub now: bool,
-    /// The reason for the cancellation, which users see in the result of the run.
-    pub message: String,
-}
-
-impl CancelRequest {
-    /// Loads the request to cancel a run that another `tenon` command has stored. The process that
-    /// executes the run calls this function.
-    pub fn load(store: &Store, run: RunId) -> Option<CancelRequest> {
-        serde_json::from_slice(&store.get(run, RunFile::Ending).ok()??).ok()
-    }
-
-    /// Creates the cancel request from the arguments of `tenon runs cancel`.
-    fn from_arguments(args: &RunsCancelArgs, run: &Run) -> CancelRequest {
-        let mode = match (args.now, args.mode) {
-            (true, _) | (false, Some(CancelChoice::Cancelled)) => CancelMode::Cancelled,
-            (false, Some(CancelChoice::StoppedRunFinally)) => CancelMode::StoppedRunFinally,
-            (false, Some(CancelChoice::CancelledRunFinally)) => CancelMode::CancelledRunFinally,
-            // A TaskRun has no `finally` tasks.
-            (false, None) if run.kind == "TaskRun" => CancelMode::Cancelled,
-            (false, None) => CancelMode::CancelledRunFinally,
-        };
-        let message = args.message.clone();
-        let message = message.unwrap_or_else(|| "cancelled by `tenon runs cancel`".to_owned());
-        CancelRequest { mode, now: args.now, message }
-    }
+/// Creates the cancel request from the arguments of `tenon runs cancel`.
+fn create_request(args: &RunsCancelArgs, run: &Run) -> CancelRequest {
+    let mode = match (args.now, args.mode) {
+        (true, _) | (false, Some(CancelChoice::Cancelled)) => CancelMode::Cancelled,
+        (false, Some(CancelChoice::StoppedRunFinally)) => CancelMode::StoppedRunFinally,
+        (false, Some(CancelChoice::CancelledRunFinally)) => CancelMode::CancelledRunFinally,
+        // A TaskRun has no `finally` tasks.
+        (false, None) if run.kind == "TaskRun" => CancelMode::Cancelled,
+        (false, None) => CancelMode::CancelledRunFinally,
+    };
+    let message = args.message.clone();
+    let message = message.unwrap_or_else(|| "cancelled by `tenon runs cancel`".to_owned());
+    CancelRequest { mode, now: args.now, message }
 }
 
 pub fn execute_cancel(runs: &dyn RunSource, args: &RunsCancelArgs) -> Result<Exit, Failure> {
     if let ([name], false) = (&args.run[..], args.dry_run) {
         let run = runs.find(name)?;
-        let run = runs.cancel(&run, CancelRequest::from_arguments(args, &run))?;
+        let run = runs.cancel(&run, create_request(args, &run))?;
         print_output(args.output, &RunOutput::new(&run), || {
             format!("{} is being cancelled\n", run.name_or_id())
         })?;
@@ -74,7 +51,7 @@ pub fn execute_cancel(runs: &dyn RunSource, args: &RunsCancelArgs) -> Result<Exi
             cancelled.push(run);
             continue;
         }
-        match runs.cancel(&run, CancelRequest::from_arguments(args, &run)) {
+        match runs.cancel(&run, create_request(args, &run)) {
             Ok(run) => cancelled.push(run),
             // A selected run may have ended by itself in the meantime.
             Err(_)

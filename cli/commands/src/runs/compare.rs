@@ -1,6 +1,7 @@
 //! The command `tenon runs compare`: prints the differences between two runs.
 
 use serde_json::Value;
+use tenon_process::exit::{Exit, Failure};
 use tenon_proto::control::v1::{ListRunsRequest, Run};
 use tenon_query::comparison::{
     BaselineSearch, RunComparison, RunDetails, TaskComparison, TaskStatus, ValueComparison,
@@ -11,11 +12,10 @@ use tenon_reporter::filter::{Filter, parse_kind};
 use tenon_reporter::pretty::{duration, escape_controls};
 use tenon_tekton::load::parse_tree;
 
-use super::{EventQuery, RunSource};
 use crate::args::RunsCompareArgs;
-use crate::exit::{Exit, Failure};
-use crate::inspect::{format_table, print_output};
-use crate::trends::{format_change, format_duration};
+use crate::output::{format_table, print_output};
+use crate::run_source::{EventQuery, RunSource};
+use crate::times::{format_change, format_duration};
 
 /// Maximum number of earlier successful runs that are searched for the default baseline.
 const MAX_SEARCHED_RUNS: usize = 2000;

@@ -3,7 +3,7 @@
 use tenon_reporter::critical_path::PathSegment;
 use tenon_reporter::pretty::duration;
 
-use crate::inspect::format_table;
+use crate::output::format_table;
 
 /// Returns a table of the segments that took at least 1 % of the run. The others share one row.
 pub fn format_critical_path(segments: &[PathSegment]) -> String {

@@ -2,78 +2,22 @@
 
 use std::path::{Component, Path, PathBuf};
 
-use serde::Serialize;
 use serde_json::json;
-use tenon_blobs::{ChunkStore, Entry, Options, SnapshotId, VERSIONS_DIRECTORY, list, restore_into};
+use tenon_blobs::{Entry, VERSIONS_DIRECTORY};
 use tenon_engine::Time;
 use tenon_engine::cluster_run::{BACKEND, CLUSTER};
 use tenon_engine::codes::CLAIM_CONFLICT;
 use tenon_kubernetes_backend::NOT_FETCHED_FILE;
+use tenon_process::exit::{Exit, Failure};
+use tenon_protect::{Destination, WorkspaceFiles};
 use tenon_proto::control::v1::{Run, RunWorkspace};
 use tenon_reporter::pretty::format_size;
 
-use super::list::format_age;
-use super::{Destination, RunSource};
 use crate::args::RunsFilesArgs;
 use crate::codes;
-use crate::exit::{Exit, Failure};
-use crate::inspect::{format_table, print_output};
-
-#[derive(Serialize)]
-pub struct Workspace {
-    #[serde(flatten)]
-    pub known: RunWorkspace,
-    /// The local directory that is used as the workspace, or `None` if its files are in the
-    /// cluster.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub directory: Option<PathBuf>,
-}
-
-/// Selects files of a workspace, and whether they are listed or downloaded.
-pub struct FilesRequest<'a> {
-    pub run: &'a Run,
-    pub workspace: &'a Workspace,
-    /// The path of the selected file or directory in the workspace. Empty to select all files.
-    pub only: &'a Path,
-    /// The new directory into which the files are copied. `None` to only list them.
-    pub to: Option<&'a Destination>,
-    pub quiet: bool,
-}
-
-pub enum WorkspaceFiles {
-    Listed(Vec<Entry>),
-    /// The files were copied to the new directory. `fetched` is the number of transferred bytes.
-    /// `skipped` is the number of device nodes and links that were not copied.
-    Fetched {
-        files: u64,
-        bytes: u64,
-        fetched: u64,
-        skipped: u64,
-    },
-}
-
-/// Returns a function that reads a stored snapshot of a workspace. It copies the files to the new
-/// directory `to`, or lists them if `to` is `None`.
-pub fn read_snapshot(
-    snapshot: SnapshotId,
-    to: Option<&Destination>,
-) -> Result<
-    impl FnOnce(&dyn ChunkStore, &Options) -> tenon_blobs::Result<WorkspaceFiles>
-    + Send
-    + 'static
-    + use<>,
-    Failure,
-> {
-    let to = to.map(|to| to.create().map(|opened| (opened, to.path().to_owned()))).transpose()?;
-    Ok(move |store: &dyn ChunkStore, options: &Options| {
-        let Some((opened, path)) = to else {
-            return list(snapshot, store, options).map(WorkspaceFiles::Listed);
-        };
-        let got = restore_into(snapshot, &opened, &path, store, None, options)?;
-        let (fetched, skipped) = (got.fetched_bytes, got.skipped);
-        Ok(WorkspaceFiles::Fetched { files: got.files, bytes: got.bytes, fetched, skipped })
-    })
-}
+use crate::output::{format_table, print_output};
+use crate::run_source::{FilesRequest, RunSource, Workspace};
+use crate::times::format_age;
 
 pub fn execute_files(runs: &dyn RunSource, args: &RunsFilesArgs) -> Result<Exit, Failure> {
     let run = runs.find(&args.run)?;
@@ -81,7 +25,10 @@ pub fn execute_files(runs: &dyn RunSource, args: &RunsFilesArgs) -> Result<Exit,
     for Workspace { known, .. } in &all {
         let is_selected = args.workspace.as_ref().is_none_or(|name| *name == known.name);
         if let Some(warning) = known.warning.as_ref().filter(|_| is_selected) {
-            crate::terminal::wrapped_note(&format!("warning: workspace {}: {warning}", known.name));
+            tenon_process::terminal::wrapped_note(&format!(
+                "warning: workspace {}: {warning}",
+                known.name
+            ));
         }
     }
     if args.workspace.is_none() && args.only.is_none() && args.to.is_none() {

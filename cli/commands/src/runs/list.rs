@@ -3,15 +3,17 @@
 use std::ops::Range;
 
 use tenon_engine::Time;
+use tenon_input::Project;
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::terminal;
 use tenon_proto::control::v1::{ListRunsRequest, Run, TaskCounts};
 use tenon_query::pipeline_key;
 use tenon_reporter::pretty::{duration, truncate, width};
 
-use super::{Project, RunOutput, RunSource};
 use crate::args::{Output, RunsListArgs};
-use crate::exit::{Exit, Failure};
-use crate::inspect::{format_table, print_output};
-use crate::terminal;
+use crate::output::{format_table, print_output};
+use crate::run_source::{RunOutput, RunSource};
+use crate::times::format_age;
 
 /// The maximum number of runs in the table if the user sets no limit.
 const DEFAULT_ROWS: usize = 20;
@@ -91,7 +93,7 @@ fn build_request(args: &RunsListArgs) -> Result<ListRunsRequest, Failure> {
 fn parse_time_option(option: &str, value: Option<&str>) -> Result<String, Failure> {
     match value {
         Some(date) if parse_time(&format!("{date}T00:00:00Z")).is_some() => Ok(date.to_owned()),
-        _ => crate::audit::parse_time(option, value)
+        _ => crate::times::parse_time(option, value)
             .map_err(|failure| failure.hint("for example 24h, 2026-11-30 or 2026-11-30T09:00:00Z")),
     }
 }
@@ -178,17 +180,6 @@ fn format_task_counts(tasks: TaskCounts) -> String {
         }
     }
     text
-}
-
-/// Formats how much time has passed since `time`, such as `5m ago`.
-pub fn format_age(time: Time) -> String {
-    let seconds = (terminal::now().0 - time.0).max(0) / 1000;
-    match seconds {
-        0..60 => format!("{seconds}s ago"),
-        60..3600 => format!("{}m ago", seconds / 60),
-        3600..172_800 => format!("{}h ago", seconds / 3600),
-        _ => format!("{}d ago", seconds / 86_400),
-    }
 }
 
 #[cfg(test)]

@@ -1,20 +1,20 @@
 //! The command `tenon runs show`, which prints the details of a run.
 
 use serde::Serialize;
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::terminal;
 use tenon_proto::control::v1::{Run, RunActivity, RunUsage};
 use tenon_query::pipeline_key;
 use tenon_reporter::follow::Screen;
 use tenon_reporter::pretty::{Options, escape_controls, format_size};
 
 use super::activity::format_activity;
-use super::explain::TaskHistory;
-use super::{
-    EventQuery, EventRecipient, RunOutput, RunSource, is_in_progress, uses_stored_secrets,
-};
+use super::uses_stored_secrets;
 use crate::args::{Output, RunsShowArgs};
-use crate::exit::{Exit, Failure};
-use crate::logs::StaticTerminal;
-use crate::terminal;
+use crate::output::StaticTerminal;
+use crate::run_source::{
+    EventQuery, EventRecipient, RunOutput, RunSource, TaskHistory, is_in_progress,
+};
 
 /// A run as `tenon runs show -o json` prints it.
 #[derive(Serialize)]
@@ -41,7 +41,8 @@ pub fn execute_show(
         }
         Output::Pretty => {
             print_details(runs, &run)?;
-            if let Some((command, server)) = super::reproduce_command(&run).zip(server) {
+            if let Some((command, server)) = crate::run_source::reproduce_command(&run).zip(server)
+            {
                 let command = format!("{command} --server {server}");
                 terminal::remark(&format!("\nrepeat the failed task on this machine: {command}"));
             }

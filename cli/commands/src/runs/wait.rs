@@ -5,17 +5,17 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 use tenon_engine::Kind;
 use tenon_history::ReadResult;
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::terminal;
 use tenon_proto::control::v1::Run;
 use tenon_reporter::filter::Filter;
 use tenon_reporter::pretty::{escape_controls, pad};
 use tenon_tekton::duration::GoDuration;
 
 use super::list::format_run_duration;
-use super::{EventQuery, RunOutput, RunSource, is_in_progress};
 use crate::args::{Output, RunsWaitArgs};
-use crate::exit::{Exit, Failure};
-use crate::inspect::print_output;
-use crate::terminal;
+use crate::output::print_output;
+use crate::run_source::{EventQuery, RunOutput, RunSource, is_in_progress};
 
 pub fn execute_wait(runs: &dyn RunSource, args: &RunsWaitArgs) -> Result<Exit, Failure> {
     let until = args.timeout.as_deref().map(parse_deadline).transpose()?.flatten();

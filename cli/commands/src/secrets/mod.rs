@@ -7,6 +7,9 @@ use std::path::Path;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use tenon_client::Client;
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::terminal;
+use tenon_protect::upload::SecretFiles;
 use tenon_proto::control::v1::{
     LimitSecretRequest, ListSecretsRequest, RemoveSecretRequest, SecretLimits, SecretSummary,
     SetSecretRequest,
@@ -17,14 +20,13 @@ use crate::args::{
     SecretLimitArgs, SecretOwnerArgs, SecretsCommand, SecretsLimitArgs, SecretsListArgs,
     SecretsRemoveArgs, SecretsSetArgs,
 };
-use crate::exit::{Exit, Failure};
-use crate::inspect::{format_table, print_output};
+use crate::codes;
+use crate::output::{format_table, print_output};
 use crate::remote::{
-    NameKind, Purpose, Remote, SecretFiles, needs_cluster, resolve_name,
-    warn_about_unused_namespace, with_cluster,
+    NameKind, Purpose, Remote, needs_cluster, resolve_name, warn_about_unused_namespace,
+    with_cluster,
 };
-use crate::reviews::format_time_ago;
-use crate::{codes, terminal};
+use crate::times::format_time_ago;
 
 /// Executes a subcommand of `tenon secrets`.
 pub fn secrets(

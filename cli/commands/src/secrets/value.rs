@@ -4,11 +4,11 @@ use std::io::{self, IsTerminal as _, Read};
 use std::os::unix::ffi::OsStringExt as _;
 
 use rustix::termios::{QueueSelector, tcflush};
+use tenon_input::read_limited;
+use tenon_process::exit::{Exit, Failure};
 
 use crate::args::SecretsSetArgs;
-use crate::exit::{Exit, Failure};
-use crate::input::read_limited;
-use crate::shell::RawMode;
+use crate::step_shell::terminal::RawMode;
 
 /// The maximum size of a value that the cluster accepts, in bytes.
 const MAX_VALUE_BYTES: u64 = 1 << 20;
@@ -23,7 +23,7 @@ const DELETE: u8 = 0x7f;
 /// variables, because the user may have passed the value in their place.
 pub fn read_value(args: &SecretsSetArgs) -> Result<Vec<u8>, Failure> {
     let (source, value) = match (&args.from_file, &args.from_env) {
-        (Some(file), _) => ("--from-file", crate::input::open_selected(file).and_then(read_bytes)),
+        (Some(file), _) => ("--from-file", tenon_input::open_selected(file).and_then(read_bytes)),
         (None, Some(variable)) => ("--from-env", read_variable(variable)),
         (None, None) if io::stdin().is_terminal() => ("the terminal", prompt(&args.secret)),
         (None, None) => ("stdin", read_bytes(io::stdin()).map(trim_single_line)),
@@ -57,12 +57,12 @@ fn trim_single_line(value: Vec<u8>) -> Vec<u8> {
 fn prompt(secret: &str) -> io::Result<Vec<u8>> {
     // Raw mode delivers Ctrl-C as a key, so the terminal is always restored.
     let raw_mode = RawMode::enter()?;
-    crate::terminal::prompt(&format!("Value of {secret} (input is hidden): "));
+    tenon_process::terminal::prompt(&format!("Value of {secret} (input is hidden): "));
     let value = read_hidden_line(io::stdin().lock());
     // Discard the rest of a pasted text, which the user's shell would otherwise show and execute.
     let _ = tcflush(io::stdin(), QueueSelector::IFlush);
     drop(raw_mode);
-    crate::terminal::remark("");
+    tenon_process::terminal::remark("");
     value
 }
 

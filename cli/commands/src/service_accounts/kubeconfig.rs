@@ -7,13 +7,13 @@ use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use serde_json::Value;
 use tenon_engine::Time;
+use tenon_input::read_text;
+use tenon_process::exit::{Exit, Failure};
 use tenon_tekton::connection::Connection;
 use tenon_tekton::load::parse_tree;
 use tenon_webclient::Url;
 
 use crate::codes;
-use crate::exit::{Exit, Failure};
-use crate::input::read_text;
 
 const HOW_TO_GET_A_TOKEN: &str = "create a token with `kubectl create token SERVICE_ACCOUNT \
     --duration 8760h`, and put it in the field `token` of the user in a copy of the kubeconfig";

@@ -4,6 +4,8 @@
 mod kubeconfig;
 
 use serde_json::{Value, json};
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::terminal;
 use tenon_proto::control::v1::{ListSecretsRequest, SecretSummary, SetSecretRequest};
 use tenon_query::fields;
 use tenon_tekton::connection::{CONNECTION_KEY, account_name, secret_name};
@@ -12,12 +14,11 @@ use crate::args::{
     ServiceAccountsCommand, ServiceAccountsConnectArgs, ServiceAccountsDisconnectArgs,
     ServiceAccountsListArgs,
 };
-use crate::exit::{Exit, Failure};
-use crate::inspect::{format_table, print_output};
+use crate::codes;
+use crate::output::{format_table, print_output};
 use crate::remote::{needs_cluster, with_cluster};
-use crate::reviews::format_time_ago;
 use crate::secrets::{self, describe_limits, to_limits};
-use crate::{codes, terminal};
+use crate::times::format_time_ago;
 
 /// Executes a subcommand of `tenon service-accounts`.
 pub fn execute(command: &ServiceAccountsCommand, server: Option<&str>) -> Result<Exit, Failure> {

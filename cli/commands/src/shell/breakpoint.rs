@@ -4,15 +4,16 @@
 use std::path::Path;
 
 use tenon_history::{RunStatus, Store, Summary};
+use tenon_process::exit::{Exit, Failure};
 use tenon_proto::agent::v1::{AttemptId, TaskInvocation};
 use tenon_task::pod::breakpoints::HeldStep;
 use tenon_task::shell::ShellRequest;
 
-use super::{in_progress_failure, open_on_backend, terminal};
+use super::{in_progress_failure, open_on_backend};
 use crate::args::ShellArgs;
-use crate::exit::{Exit, Failure};
-use crate::runs::find_attempts;
-use crate::runs::rerun::StoredRequest;
+use crate::run_source::find_attempts;
+use crate::step_shell::terminal;
+use crate::stored_request::StoredRequest;
 
 /// Returns the task attempt of a run that has stopped at a breakpoint, or `None` if there is none.
 pub fn find_stopped_attempt(state_dir: &Path, run: &Summary) -> Result<Option<AttemptId>, Failure> {

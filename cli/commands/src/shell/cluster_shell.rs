@@ -2,26 +2,23 @@
 
 use std::future::pending;
 
-use tenon_client::{Client, Error, Shell};
-use tenon_common::ended_run::objects_from_yaml;
+use tenon_client::{Error, Shell};
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::signals::Signals;
+use tenon_proto::agent::v1::shell_input::What as Typed;
 use tenon_proto::agent::v1::shell_output::What;
-use tenon_proto::agent::v1::{
-    AttemptId, ShellInput, ShellRequest, ShellTerminal, shell_input::What as Typed,
-};
-use tenon_proto::control::v1::GetRunObjectsRequest;
+use tenon_proto::agent::v1::{AttemptId, ShellInput, ShellRequest, ShellTerminal};
 use tenon_task::backend::Sink as _;
 use tenon_task::error::BackendError;
 use tenon_task::shell::{Streams, TerminalOutput};
-use tenon_tekton::Object;
 
-use super::select_step::{SelectedStep, select_step, shell_command};
-use super::{BackendNotes, shell_failure, terminal};
+use super::{BackendNotes, shell_failure};
 use crate::args::ShellArgs;
 use crate::codes;
-use crate::exit::{Exit, Failure};
 use crate::remote::{find_run, with_cluster};
-use crate::runs::is_in_progress;
-use crate::signals::Signals;
+use crate::run_source::is_in_progress;
+use crate::step_shell::select_step::{SelectedStep, load_objects, select_step};
+use crate::step_shell::terminal;
 
 /// Opens a shell in the environment of a step on an agent, or runs a command there. Returns the
 /// exit code of the shell or command.
@@ -68,19 +65,6 @@ pub fn open(args: &ShellArgs, server: &str) -> Result<i32, Failure> {
                 .await;
         code.map_err(|error| shell_failure(&error, &selected.name()))
     })
-}
-
-/// Returns the command with which the user can open a shell for the failed step of a run. Returns
-/// `None` if no step has failed. `more` contains additional flags for the command.
-pub async fn find_shell_command(client: &Client, run: &str, more: &str) -> Option<String> {
-    // This is only a suggestion, so errors are ignored.
-    shell_command(&load_objects(client, run).await.ok()?, run, more)
-}
-
-async fn load_objects(client: &Client, run: &str) -> Result<Vec<Object>, Failure> {
-    let request = GetRunObjectsRequest { id: run.to_owned() };
-    let yaml = client.get_run_objects(request).await?.yaml;
-    objects_from_yaml(&yaml).map_err(|error| Failure::new(Exit::Internal, error))
 }
 
 /// Connects the user's terminal with a shell on an agent until the shell ends. Returns the exit

@@ -1,40 +1,33 @@
 //! The command `tenon shell`: opens a shell in the environment of a step.
 //!
 //! If the run has ended, the environment is created again from the stored run. If the run is still
-//! in progress, the shell uses the existing environment ([`FailureShells`]).
+//! in progress, the shell uses the existing environment ([`crate::step_shell::on_failure`]).
 
 mod breakpoint;
 mod cluster_shell;
-mod on_failure;
-mod select_step;
-mod terminal;
 
 use std::path::Path;
 use std::sync::Mutex;
 
 use futures_util::future::BoxFuture;
-use select_step::select_step;
 use tenon_common::ended_run::EndedRun;
 use tenon_history::{RunFile, RunStatus, Store, Summary};
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::runtime;
+use tenon_process::signals::Signals;
 use tenon_proto::agent::v1::{TaskInvocation, report};
 use tenon_task::backend::Sink;
 use tenon_task::error::BackendError;
 use tenon_task::record::PendingMark;
 use tenon_task::shell::ShellRequest;
-pub use terminal::RawMode;
 
 use crate::args::ShellArgs;
-use crate::codes;
-use crate::exit::{Exit, Failure};
-use crate::remote::runtime;
-use crate::run::backend;
-use crate::runs::rerun::{self, StoredBackend, StoredRequest};
-use crate::runs::{find_run, latest_placement};
-use crate::signals::Signals;
-
-pub use cluster_shell::find_shell_command;
-pub use on_failure::{FailureShells, check_terminal};
-pub use select_step::shell_command;
+use crate::run_source::{find_run, latest_placement};
+use crate::step_shell::select_step::select_step;
+use crate::step_shell::terminal;
+use crate::stored_request::secrets::load_secrets;
+use crate::stored_request::{StoredBackend, StoredRequest};
+use crate::{backend, codes};
 
 /// Executes the command `tenon shell`.
 pub fn execute_shell(
@@ -101,14 +94,13 @@ fn open_for_ended_run(
 ) -> Result<i32, Failure> {
     let stored = store.get(run.id, RunFile::Objects)?;
     let shown = store.objects(run.id)?.unwrap_or_default();
-    crate::protect::check_bound_directories(&request.original.submission)?;
+    tenon_protect::check_bound_directories(&request.original.submission)?;
     let stored_backend = request.backend(state_dir, run.id)?;
     let claim_access = request.claim_access(run);
     claim_access.check(state_dir, &request.original.submission)?;
-    let bound: Vec<_> =
-        crate::protect::uncopied_directories(&request.original.submission).collect();
+    let bound: Vec<_> = tenon_protect::uncopied_directories(&request.original.submission).collect();
     if request.original.submission.has_separate_workspaces() {
-        crate::terminal::wrapped_note(
+        tenon_process::terminal::wrapped_note(
             "the separate workspaces of this run were deleted at its end, and are empty in this shell; \
              `tenon run --on-failure shell` opens a shell with the files of a failed task",
         );
@@ -116,7 +108,7 @@ fn open_for_ended_run(
     let past = EndedRun::new(request.original, stored.as_deref(), &shown);
     let past = past.map_err(|error| Failure::new(Exit::Internal, error))?;
     let selected = select_step(past.objects(), &tenon_common::shown::summary(run), args)?;
-    let secrets = rerun::load_secrets(past.secrets(), &args.file, &bound)?;
+    let secrets = load_secrets(past.secrets(), &args.file, &bound)?;
     let (claims, _held) = claim_access.directories(state_dir)?;
     let name = &selected.task_run.metadata.name;
     let number = (selected.attempt, latest_placement(state_dir, run.id, name, selected.attempt));
@@ -188,12 +180,12 @@ impl Sink for BackendNotes {
         let mut last = self.last.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         if total > 0 && *last != what {
             what.clone_into(&mut last);
-            crate::terminal::note(what);
+            tenon_process::terminal::note(what);
         }
     }
 
     fn note<'a>(&'a self, what: &'a str) -> BoxFuture<'a, ()> {
-        crate::terminal::note(what);
+        tenon_process::terminal::note(what);
         Box::pin(async {})
     }
 }

@@ -2,6 +2,7 @@
 
 use serde::Serialize;
 use tenon_client::Client;
+use tenon_process::exit::{Exit, Failure};
 use tenon_proto::control::v1::{
     GetBranchVerdictRequest, GetCommitVerdictRequest, GetPullRequestVerdictRequest, Repository,
     Verdict, VerdictSource,
@@ -10,7 +11,6 @@ use tenon_proto::control::v1::{
 use crate::args::CheckStatusArgs;
 use crate::codes;
 use crate::current_clone::CurrentClone;
-use crate::exit::{Exit, Failure};
 
 /// The minimum length of an abbreviated commit ID. Shorter numbers mean pull requests.
 const MIN_COMMIT_DIGITS: usize = 7;

@@ -7,6 +7,9 @@ mod text;
 use std::time::Duration;
 
 use tenon_client::Client;
+use tenon_process::command_text::quote;
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::terminal;
 use tenon_proto::control::v1::{GetRepositoryRequest, ListRepositoriesRequest, Repository};
 use tenon_reporter::pretty::escape_controls;
 use tokio::time::{Instant, sleep};
@@ -14,11 +17,8 @@ use tokio::time::{Instant, sleep};
 use crate::args::{CheckStatusArgs, Output};
 use crate::codes;
 use crate::current_clone::CurrentClone;
-use crate::exit::{Exit, Failure};
-use crate::inspect::print_output;
+use crate::output::print_output;
 use crate::remote::{Remote, needs_cluster, with_cluster, with_patient_cluster};
-use crate::run::next_commands::quote;
-use crate::terminal;
 use lookup::{Lookup, Report};
 
 /// The interval between two requests of `--wait`.

@@ -1,15 +1,15 @@
 //! Formats the output of `tenon status` for people.
 
 use tenon_client::Client;
+use tenon_process::command_text::quote;
+use tenon_process::terminal::{self, wrap_after};
 use tenon_proto::control::v1::{GetRunRequest, Verdict, VerdictCheck};
 use tenon_proto::run_name::run_argument;
 use tenon_reporter::pretty::{Paint, escape_controls};
 
 use super::lookup::Report;
-use crate::inspect::format_table;
-use crate::run::next_commands::quote;
-use crate::runs::reproduce_command;
-use crate::terminal::{self, wrap_after};
+use crate::output::format_table;
+use crate::run_source::reproduce_command;
 
 /// The number of failed checks whose cause is printed.
 const MAX_EXPLAINED_CHECKS: usize = 3;

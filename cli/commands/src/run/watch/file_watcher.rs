@@ -6,24 +6,23 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ffi::OsStr;
-use std::fs;
-use std::io;
 use std::mem::MaybeUninit;
 use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fs, io};
 
 use rustix::fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags};
 use rustix::io::Errno;
+use tenon_process::exit::{Exit, Failure};
 use tokio::io::unix::AsyncFd;
 use tokio::time::{Instant, sleep_until};
 
 use super::file_state::{FileChange, FileState};
 use super::watched_paths::{WatchedPaths, affects_rules};
 use crate::codes;
-use crate::exit::{Exit, Failure};
 
 /// The debounce period. Changes are reported once no event has arrived for this long, so that a
 /// burst triggers only one run.

@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 
 use tenon_engine::RunId;
 use tenon_history::Store;
+use tenon_process::exit::Failure;
+use tenon_process::terminal;
+use tenon_protect::ProtectionStore;
 
-use crate::exit::Failure;
-use crate::protect::ProtectionStore;
-use crate::runs::{self, RemovableRun};
-use crate::terminal;
+use crate::run_source::{self, RemovableRun};
 
 /// The number of recent runs that are always kept.
 const KEPT_RUNS: usize = 10;
@@ -72,5 +72,5 @@ fn remove_runs(state_dir: &Path, ids: &[RunId]) -> Result<(), Failure> {
     let existing = ids.iter().filter_map(|id| store.summary(*id).ok());
     let existing =
         existing.map(|run| RemovableRun { run: tenon_common::shown::summary(&run), bytes: None });
-    runs::open(None, state_dir)?.remove(existing.collect(), false).map(drop)
+    run_source::open(None, state_dir)?.remove(existing.collect(), false).map(drop)
 }

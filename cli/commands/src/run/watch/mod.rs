@@ -20,10 +20,6 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use tenon_reporter::pretty::Paint;
-use tokio::signal::unix::{Signal, SignalKind};
-use tokio::sync::mpsc;
-
 use self::change_classifier::{ChangeClassifier, RunEnd};
 use self::file_state::FileChange;
 use self::file_watcher::FileWatcher;
@@ -33,10 +29,14 @@ use self::pinned_files::PinnedFiles;
 use self::run_process::RunProcess;
 use self::run_reports::RunReport;
 use self::watched_paths::{WatchedPaths, find_inputs};
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::signals::{ShutdownMode, Signals, listen};
+use tenon_process::terminal;
+use tenon_reporter::pretty::Paint;
+use tokio::signal::unix::{Signal, SignalKind};
+use tokio::sync::mpsc;
+
 use crate::args::{OnFailureChoice, RunArgs};
-use crate::exit::{Exit, Failure};
-use crate::signals::{ShutdownMode, Signals, listen};
-use crate::{input, remote, terminal};
 
 pub use incremental::{INCREMENTAL_PARAM, enable_incremental_builds};
 pub use resolver_commands::check_resolver_commands;
@@ -53,13 +53,13 @@ pub fn watch_files(
 ) -> Result<Exit, Failure> {
     check_options(args)?;
     if args.files.file.is_empty() && server.is_none() {
-        input::default_paths()?;
+        tenon_input::default_paths()?;
     }
-    remote::runtime()?.block_on(async {
+    tenon_process::runtime()?.block_on(async {
         let files = FileWatcher::start(WatchedPaths::new(find_inputs(args), state_dir))?;
         let count = files.count();
         terminal::note(&format!("watching {count} {}", if count == 1 { "file" } else { "files" }));
-        let bound = input::bound_directories(&args.workspace);
+        let bound = tenon_input::bound_directories(&args.workspace);
         let mut session = WatchSession {
             pipeline_files: PinnedFiles::current(&args.files, &bound),
             bound,
@@ -153,7 +153,7 @@ impl WatchSession {
     /// Executes one run, and cancels it if the user changes a file. Returns the reason for the next
     /// run if one must start immediately.
     async fn run_once(&mut self) -> Result<Option<Trigger>, Failure> {
-        self.bound.iter().try_for_each(|path| crate::protect::check_bound_directory(path))?;
+        self.bound.iter().try_for_each(|path| tenon_protect::check_bound_directory(path))?;
         if !self.enter_working_directory()? {
             return Ok(None);
         }
@@ -222,7 +222,7 @@ impl WatchSession {
     /// the directory, for example with a new clone. Returns false if it cannot be entered.
     fn enter_working_directory(&self) -> Result<bool, Failure> {
         let Some(path) = &self.working_dir else { return Ok(true) };
-        crate::protect::check_bound_directory(path)?;
+        tenon_protect::check_bound_directory(path)?;
         let Err(error) = std::env::set_current_dir(path) else { return Ok(true) };
         // Entering by path fails if the user has no access to a parent directory. The failure is
         // harmless if the process is still in the directory with that path.

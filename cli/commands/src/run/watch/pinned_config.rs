@@ -10,8 +10,9 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
+use tenon_input::project_config;
+
 use crate::config::{explicit_config_file, read_project_run_keys};
-use crate::input::{self, project_config};
 
 /// The source of the configuration when the user started the command.
 pub enum PinnedConfig {
@@ -28,7 +29,7 @@ pub enum PinnedConfig {
 impl PinnedConfig {
     pub fn current() -> PinnedConfig {
         match explicit_config_file() {
-            Some(path) => PinnedConfig::Explicit(path.clone(), input::read_text(&path).ok()),
+            Some(path) => PinnedConfig::Explicit(path.clone(), tenon_input::read_text(&path).ok()),
             None => PinnedConfig::Project {
                 depth: project_config::directories_up_to_root().len(),
                 keys: BTreeSet::new(),
@@ -40,7 +41,7 @@ impl PinnedConfig {
     /// the current options of `tenon.toml`, so that the next call notices if one was removed.
     pub fn check_next_run(&mut self) -> Option<String> {
         match self {
-            PinnedConfig::Explicit(path, text) => (input::read_text(path).ok() != *text)
+            PinnedConfig::Explicit(path, text) => (tenon_input::read_text(path).ok() != *text)
                 .then(|| format!("{} has changed", path.display())),
             PinnedConfig::Project { depth, keys } => {
                 if project_config::directories_up_to_root().len() > *depth {

@@ -5,10 +5,10 @@
 
 use std::path::PathBuf;
 
+use tenon_input::{ResolvedPath, link_failure};
+use tenon_process::exit::Failure;
+
 use crate::args::FileArgs;
-use crate::config::link_failure;
-use crate::exit::Failure;
-use crate::input::ResolvedPath;
 
 /// The selected pipeline files, each with its target if a link leads it out of the project.
 pub(super) struct PinnedFiles(Vec<(PathBuf, Option<PathBuf>)>);

@@ -4,15 +4,16 @@
 //! code, the next run would execute that code automatically. Tenon cannot tell which files a
 //! resolver loads: even an installed program can import modules from the working directory.
 
+use tenon_process::exit::{Exit, Failure};
+
 use crate::args::RunArgs;
-use crate::exit::{Exit, Failure};
-use crate::{codes, input};
+use crate::codes;
 
 /// Fails if a local run has a custom resolver, and its steps can change files of the machine.
 pub fn check_resolver_commands(args: &RunArgs) -> Result<(), Failure> {
     let mut workspaces = args.workspace.clone();
     workspaces.retain(|workspace| !tenon_intake::directory(workspace).1);
-    let can_write = !input::bound_directories(&workspaces).is_empty()
+    let can_write = !tenon_input::bound_directories(&workspaces).is_empty()
         || !args.policy.allow_host_path.is_empty();
     if args.resolvers.resolver.is_empty() || !can_write {
         return Ok(());

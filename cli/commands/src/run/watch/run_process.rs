@@ -11,10 +11,10 @@ use std::process::{Child, Command, ExitStatus};
 use std::time::{Duration, Instant};
 
 use rustix::process::{Signal, set_parent_process_death_signal, setsid};
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::signals::ShutdownMode;
 
 use super::run_reports::{PARENT_VARIABLE, RunReport};
-use crate::exit::{Exit, Failure};
-use crate::signals::ShutdownMode;
 
 /// A child process that executes the user's command line once. If this value is dropped, the run is
 /// cancelled.
@@ -74,7 +74,7 @@ impl RunProcess {
         if self.signals < needed && matches!(self.child.try_wait(), Ok(None)) {
             self.signals += 1;
             // The ID still belongs to the child, because its exit status has not been collected.
-            let _ = crate::machine::send_signal(self.child.id(), Signal::TERM);
+            let _ = tenon_process::machine::send_signal(self.child.id(), Signal::TERM);
         }
     }
 

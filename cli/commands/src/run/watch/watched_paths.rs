@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use tenon_input::{Project, project_config};
 use tenon_intake::{directory, is_directory};
+use tenon_protect::is_build_output;
+use tenon_worktree::IgnoreRules;
 
 use crate::args::RunArgs;
-use crate::input::{self, project_config};
-use crate::protect::{IgnoreRules, is_build_output};
-use crate::runs::Project;
 
 /// The directories in which version control systems store their data.
 const REPOSITORY_NAMES: [&str; 4] = [".git", ".hg", ".jj", ".svn"];
@@ -34,9 +34,9 @@ pub fn find_inputs(args: &RunArgs) -> Vec<PathBuf> {
         );
     }
     match args.files.file.is_empty() {
-        true => paths.extend(input::default_paths().unwrap_or_default()),
+        true => paths.extend(tenon_input::default_paths().unwrap_or_default()),
         false => {
-            let expand = |path: &PathBuf| input::expand_home(&path.to_string_lossy()).into();
+            let expand = |path: &PathBuf| tenon_input::expand_home(&path.to_string_lossy()).into();
             paths.extend(args.files.file.iter().map(expand));
         }
     }

@@ -10,11 +10,11 @@ use std::os::unix::fs::{MetadataExt as _, symlink};
 use std::path::{Path, PathBuf};
 
 use tenon_confined::{ConfinedDir, descriptor_path};
+use tenon_input::pipelines_as_code::{ChangedFile, CheckoutChanges, FileMode, merge_versions};
+use tenon_process::exit::{Exit, Failure};
 
 use super::note;
 use crate::codes;
-use crate::exit::{Exit, Failure};
-use crate::pipelines_as_code::{ChangedFile, CheckoutChanges, FileMode, merge_versions};
 
 /// The maximum size of a changed file.
 const MAX_FILE_BYTES: u64 = 256 << 20;

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::de::DeserializeOwned;
 use tenon_engine::{RunId, RunObject, Submission};
 use tenon_intake::{PreparedRun, RunMaterials};
+use tenon_process::exit::{Exit, Failure};
 use tenon_proto::control::v1::Reproduction;
 use tenon_tekton::duration::GoDuration;
 use tenon_tekton::flags::FeatureFlags;
@@ -15,7 +16,6 @@ use tenon_tekton::v1::{Task, TaskRef, TaskRun};
 use super::secrets::GivenSecrets;
 use crate::args::{ReproductionBackend, RunsReproduceArgs};
 use crate::codes;
-use crate::exit::{Exit, Failure};
 
 /// A reproduced task, whose claims are not bound to directories yet.
 pub struct LocalRun {

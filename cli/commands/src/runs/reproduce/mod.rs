@@ -14,31 +14,23 @@ use std::process::Command;
 
 use clap::Parser as _;
 use tenon_engine::RunId;
-use tenon_engine::cluster_run::{BACKEND, CLUSTER};
 use tenon_history::Store;
+use tenon_input::pipelines_as_code::CheckoutChanges;
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::{random, terminal};
 use tenon_proto::control::v1::{GetReproductionRequest, Reproduction, Run};
 use tenon_reporter::pretty::escape_controls;
 
-use super::rerun::RunDefaults;
 use crate::args::{
     BackendChoice, OnFailureArgs, OnFailureChoice, ProtectArgs, ProtectMode, ReproductionBackend,
     RunArgs, RunsReproduceArgs,
 };
-use crate::exit::{Exit, Failure};
-use crate::pipelines_as_code::CheckoutChanges;
-use crate::remote;
 use crate::run::{RunSettings, execute};
-use crate::{codes, random, shell, terminal};
+use crate::run_request::RunDefaults;
+use crate::step_shell::on_failure::check_terminal;
+use crate::{codes, remote};
 use local_run::LocalRun;
 use workspaces::Workspaces;
-
-/// Returns the command that reproduces the first failed task of a cluster's run, if it has one.
-pub fn reproduce_command(run: &Run) -> Option<String> {
-    let is_delegated = run.labels.get(BACKEND).is_some_and(|backend| backend == CLUSTER);
-    let has_failed = matches!(run.status.as_str(), "failed" | "timeout");
-    (has_failed && !is_delegated && !run.failed_task.is_empty())
-        .then(|| format!("tenon runs reproduce {}", run.argument()))
-}
 
 /// Executes `tenon runs reproduce`.
 pub fn execute_reproduce(
@@ -48,7 +40,7 @@ pub fn execute_reproduce(
 ) -> Result<Exit, Failure> {
     let server = server.ok_or_else(|| remote::needs_cluster("runs reproduce"))?;
     let run_args = to_run_args(args);
-    if shell::check_terminal(&run_args.on_failure, None).is_err() {
+    if check_terminal(&run_args.on_failure, None).is_err() {
         return Err(Failure::new(Exit::Usage, "--shell requires a terminal").hint("omit --shell"));
     }
     let id = RunId(random::new_id());

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use tenon_intake::RunMaterials;
+use tenon_process::exit::{Exit, Failure};
 use tenon_proto::control::v1::{Reproduction, ReproductionSecret};
 use tenon_replica::masking::translate_placeholders;
 use tenon_tekton::Object;
@@ -10,8 +11,7 @@ use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::secrets::values;
 
 use crate::args::SecretArgs;
-use crate::exit::{Exit, Failure};
-use crate::{codes, input};
+use crate::codes;
 
 /// The Secrets from `--secret`.
 #[derive(Default)]
@@ -29,7 +29,7 @@ impl GivenSecrets {
         reproduction: &Reproduction,
         differences: &mut Vec<String>,
     ) -> Result<GivenSecrets, Failure> {
-        let sources = input::secrets::add_secrets(Vec::new(), args)?;
+        let sources = tenon_input::secrets::add_secrets(Vec::new(), &args.secret)?;
         let mut given = GivenSecrets::default();
         for document in &tenon_intake::check(&sources, &FeatureFlags::default()).bundle.documents {
             let Object::Secret(secret) = &document.object else { continue };

@@ -7,6 +7,9 @@ use std::path::{Path, PathBuf};
 use tenon_blobs::{ChunkStore, Options, SnapshotId, restore};
 use tenon_confined::ConfinedDir;
 use tenon_engine::RunId;
+use tenon_process::exit::{Exit, Failure};
+use tenon_process::signals::Signals;
+use tenon_protect::{ProtectionStore, copies_directory};
 use tenon_proto::control::v1::Reproduction;
 use tenon_reporter::pretty::format_size;
 use tenon_tekton::k8s::{CsiVolumeSource, EmptyDirVolumeSource};
@@ -15,10 +18,7 @@ use tenon_tekton::v1::TaskRun;
 
 use super::note;
 use crate::codes;
-use crate::exit::{Exit, Failure};
-use crate::protect::{ProtectionStore, copies_directory};
 use crate::remote::{Remote, TransferError, transfer};
-use crate::signals::Signals;
 
 /// The number of times that a download starts again after a change of the coordinator.
 const MAX_DOWNLOAD_RETRIES: usize = 3;
