@@ -31,6 +31,7 @@ mod simulation;
 mod system_tests;
 mod test;
 mod test_environment;
+mod test_programs;
 mod test_results;
 mod test_sandbox;
 mod test_selection;

@@ -8,6 +8,7 @@ use std::process::Command;
 use crate::command::{Result, cargo, is_installed, read_output, run};
 use crate::features::cargo_for;
 use crate::test_environment::TestEnvironment;
+use crate::test_programs::{self, TestProgram};
 use crate::test_results::{TestResults, TestRunner, count_test_threads};
 use crate::test_selection::{Need, TestArguments, TestSelection};
 use crate::timings::Step;
@@ -72,11 +73,17 @@ pub fn run_all(
         results.run_check("web page", || web::check(&environment.variables));
     }
     let step = Step::start("system tests");
-    let ignored = create_ignored_tests(selection).map(|tests| (tests, TestRunner::Cargo));
-    let programs = create_program_tests(selection, runner, &[]).map(|tests| (tests, runner));
-    for (mut tests, runner) in ignored.into_iter().chain(programs) {
+    let configure = |mut tests: Command| {
         tests.args(&arguments.words).envs(environment.variables.iter().cloned());
-        results.run_tests("system tests", tests, runner)?;
+        tests
+    };
+    let ignored = create_ignored_tests(selection)?.into_iter();
+    test_programs::run_all(
+        ignored.map(|(name, tests)| (name, configure(tests))).collect(),
+        results,
+    )?;
+    if let Some(tests) = create_program_tests(selection, runner, &[]) {
+        results.run_tests("system tests", configure(tests), runner)?;
     }
     step.finish();
     Ok(())
@@ -120,13 +127,20 @@ fn list_crates_with_system_tests<'a>(selection: &TestSelection<'a>) -> Vec<&'a s
     crates.map(|selected| selected.name.as_str()).collect()
 }
 
-/// Returns the command that runs the system tests with the attribute `#[ignore]`, if there are any.
-/// Further arguments select tests by their names.
-fn create_ignored_tests(selection: &TestSelection<'_>) -> Option<Command> {
+/// Returns the named commands that run the system tests with the attribute `#[ignore]`. Further
+/// arguments select tests by their names.
+fn create_ignored_tests(selection: &TestSelection<'_>) -> Result<Vec<(String, Command)>> {
     let crates = list_crates_with_system_tests(selection);
-    let mut tests = cargo_for(&["test", "--tests", "--no-fail-fast"], &crates);
-    tests.args(["--", "--ignored"]).args(CHILD_PROCESSES.iter().flat_map(|name| ["--skip", name]));
-    (!crates.is_empty()).then_some(tests)
+    if crates.is_empty() {
+        return Ok(Vec::new());
+    }
+    let programs = test_programs::build(cargo_for(&["test", "--tests"], &crates))?;
+    let create = |program: &TestProgram| {
+        let mut tests = program.command();
+        tests.arg("--ignored").args(CHILD_PROCESSES.iter().flat_map(|name| ["--skip", name]));
+        (program.name(), tests)
+    };
+    Ok(programs.iter().map(create).collect())
 }
 
 /// Returns the command that runs the test programs with `test = false`, if there are any. `options`

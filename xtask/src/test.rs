@@ -3,15 +3,17 @@
 //! The default tests are those of a plain `cargo test`. They need only Git and the standard tools
 //! of Linux. `system_tests.rs` runs the tests that need root, Docker or other programs.
 
+use std::path::PathBuf;
+
 use crate::changes::Changes;
-use crate::command::{Result, repository, run};
+use crate::command::{Result, list_files, repository};
 use crate::features::cargo_for;
 use crate::heartbeat::Heartbeat;
-use crate::system_tests;
-use crate::test_results::{TestResults, TestRunner, count_test_threads};
+use crate::test_results::TestResults;
 use crate::test_selection::{TestArguments, TestSelection};
 use crate::timings::{self, Step};
 use crate::workspace::Workspace;
+use crate::{system_tests, test_programs};
 
 /// Runs the tests that the arguments select.
 pub fn test(args: &[String], ask: bool) -> Result {
@@ -35,7 +37,7 @@ pub fn test(args: &[String], ask: bool) -> Result {
     let heartbeat = Heartbeat::start();
     let mut results = TestResults::default();
     if arguments.kinds.has_default_tests() {
-        run_default_tests(&selection, &arguments.words, &mut results)?;
+        run_default_tests(&workspace, &selection, &arguments.words, &mut results)?;
     }
     if arguments.kinds.has_system_tests() {
         system_tests::run_all(&selection, &arguments, ask, &mut results)?;
@@ -70,23 +72,54 @@ fn print_selection(selection: &TestSelection<'_>, base: &str) {
     }
 }
 
-/// Runs `cargo test`, even if nextest is installed. Otherwise, nobody would notice a test that only
-/// passes in a process of its own.
+/// Runs the tests of each program in one process, even if nextest is installed. Otherwise, nobody
+/// would notice a test that only passes in a process of its own.
 fn run_default_tests(
+    workspace: &Workspace,
     selection: &TestSelection<'_>,
     words: &[String],
     results: &mut TestResults,
 ) -> Result {
     let step = Step::start("build");
-    run(cargo_for(&["test", "--no-run"], &selection.names()))
-        .map_err(|_| "cannot build the tests")?;
+    let programs = test_programs::build(cargo_for(&["test"], &selection.names()))?;
     step.finish();
     let step = Step::start("tests");
-    let mut tests = cargo_for(&["test", "--no-fail-fast"], &selection.names());
-    tests.args(["--", "--test-threads", &count_test_threads()]).args(words);
-    results.run_tests("tests", tests, TestRunner::Cargo)?;
+    let mut commands: Vec<_> =
+        programs.iter().map(|program| (program.name(), program.command())).collect();
+    let documented = find_crates_with_examples(workspace, selection)?;
+    if !documented.is_empty() {
+        let mut examples = cargo_for(&["test", "--doc", "--no-fail-fast"], &documented);
+        examples.arg("--");
+        commands.push(("examples in comments".to_owned(), examples));
+    }
+    commands.iter_mut().for_each(|(_, command)| _ = command.args(words));
+    test_programs::run_all(commands, results)?;
     step.finish();
     Ok(())
+}
+
+/// Returns the selected libraries whose comments have blocks of code. For the others, rustdoc would
+/// only need time to find nothing.
+fn find_crates_with_examples<'a>(
+    workspace: &Workspace,
+    selection: &TestSelection<'a>,
+) -> Result<Vec<&'a str>> {
+    let is_fence = |line: &str| {
+        ["/// ```", "//! ```"].iter().any(|fence| line.trim_start().starts_with(fence))
+    };
+    let has_example = |file: &&PathBuf| {
+        file.extension().is_some_and(|extension| extension == "rs")
+            && std::fs::read_to_string(repository().join(file))
+                .is_ok_and(|text| text.lines().any(is_fence))
+    };
+    let files = list_files()?;
+    let owners: Vec<_> =
+        files.iter().filter(has_example).filter_map(|file| workspace.find_owner(file)).collect();
+    let libraries =
+        owners.iter().filter(|owner| owner.targets.iter().any(|target| target.kind == "lib"));
+    let mut names = selection.names();
+    names.retain(|name| libraries.clone().any(|library| library.name == *name));
+    Ok(names)
 }
 
 /// Returns the text that names the system tests of the selected crates, and the command that runs

@@ -51,6 +51,14 @@ impl TestResults {
         }
     }
 
+    /// Adds the results of other tests.
+    pub fn add(&mut self, other: TestResults) {
+        self.passed += other.passed;
+        self.failed += other.failed;
+        self.failures.extend(other.failures);
+        self.not_run.extend(other.not_run);
+    }
+
     /// Prints the tests that have failed or have not run, and the totals.
     pub fn print(&self) {
         self.not_run.iter().for_each(|test| println!("{NOT_RUN_PREFIX}{test}"));
