@@ -13,7 +13,6 @@ use serde::{Serialize, Serializer};
 use tenon_blobs::{ChunkId, EncodedChunk, SnapshotId};
 use tenon_client::Client;
 use tenon_engine::Time;
-use tenon_fault::codes;
 use tenon_proto::agent::v1::ChunkIds;
 use tenon_proto::control::v1::{GetAuditFileRequest, GetBackupSnapshotChunksRequest};
 use tenon_replica::replica::Member;
@@ -204,24 +203,9 @@ impl Cluster<'_> {
 
     fn download_chunks(&self, snapshot: SnapshotId, ids: &[ChunkId]) -> Result<Vec<EncodedChunk>> {
         let chunks = ChunkIds { ids: ids.iter().map(|id| id.0.to_vec()).collect() };
-        let request = GetBackupSnapshotChunksRequest {
-            snapshot: snapshot.to_string(),
-            chunks: Some(chunks.clone()),
-        };
-        let response = match self.runtime.block_on(self.client.get_backup_snapshot_chunks(request))
-        {
-            // An older coordinator finds the chunks in packs fastest after a request for the root.
-            Err(error)
-                if matches!(error.code(), codes::UNSUPPORTED_METHOD | codes::DENIED_METHOD) =>
-            {
-                let root = ChunkIds { ids: vec![snapshot.0.0.to_vec()] };
-                if root != chunks {
-                    self.runtime.block_on(self.client.get_backup_chunks(root))?;
-                }
-                self.runtime.block_on(self.client.get_backup_chunks(chunks))?
-            }
-            response => response?,
-        };
+        let request =
+            GetBackupSnapshotChunksRequest { snapshot: snapshot.to_string(), chunks: Some(chunks) };
+        let response = self.runtime.block_on(self.client.get_backup_snapshot_chunks(request))?;
         let intact = response.chunks.into_iter().filter_map(|chunk| {
             let id = ChunkId::from_bytes(&chunk.id).filter(|id| ids.contains(id))?;
             EncodedChunk::received(id, chunk.packed).ok()

@@ -243,10 +243,7 @@ impl Api {
         deadline: Instant,
     ) -> (BTreeMap<String, TokenUse>, Vec<String>) {
         let own = self.audit.as_ref().map(|audit| audit.uses().all()).unwrap_or_default();
-        // Earlier releases ignore `token_uses` and return log entries. The limit keeps their
-        // response small.
-        let request =
-            AuditRequest { token_uses: true, local: true, limit: 1, ..AuditRequest::default() };
+        let request = AuditRequest { token_uses: true, local: true, ..AuditRequest::default() };
         let (mut all, mut missing) = (own, Vec::new());
         for (member, answer) in self.node.query_other_audit_logs(request, deadline).await {
             match answer {

@@ -27,7 +27,6 @@ use super::errors::Result;
 use super::{namespaces, quotas, settings};
 use crate::access::{Caller, now};
 use crate::results::SearchIndex;
-use crate::runs::old_page_tokens;
 
 /// Number of runs that are read from the history at once.
 const RUNS_PER_BATCH: usize = 256;
@@ -123,9 +122,8 @@ fn encode_page_token(version: u64, last: RunId) -> String {
 }
 
 fn parse_page_token(token: &str) -> Result<(u64, RunId)> {
-    let parsed =
-        PageToken::decode(token, &[]).ok().or_else(|| old_page_tokens::parse_kubernetes(token));
-    let token = parsed.ok_or_else(|| Status::bad_request("continue key is not valid"))?;
+    let token: PageToken<1> = PageToken::decode(token, &[])
+        .map_err(|_| Status::bad_request("continue key is not valid"))?;
     Ok((token.numbers[0], token.run))
 }
 

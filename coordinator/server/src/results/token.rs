@@ -4,8 +4,6 @@ use tenon_fault::{Fault, Result, codes};
 use tenon_query::ListPosition;
 use tenon_query::page_token::PageToken;
 
-use crate::runs::old_page_tokens;
-
 /// The parameters of a list request, which must stay the same across all pages.
 #[derive(Clone, Copy, Debug)]
 pub struct ListParameters<'a> {
@@ -28,8 +26,7 @@ impl ListParameters<'_> {
         if token.is_empty() {
             return Ok(None);
         }
-        let parsed = PageToken::decode(token, parameters.join("\0").as_bytes())
-            .or_else(|error| old_page_tokens::parse_results(token, parameters).ok_or(error));
+        let parsed = PageToken::decode(token, parameters.join("\0").as_bytes());
         let PageToken { run, numbers: [time, number] } = parsed.map_err(|error| {
             Fault::new(codes::INVALID_PAGE_TOKEN, error.to_string())
                 .hint("use the same parent, filter and order_by as for the previous page")

@@ -2,7 +2,6 @@
 
 mod list;
 pub(crate) mod manual_runs;
-pub(crate) mod old_page_tokens;
 pub(crate) mod public;
 pub(crate) mod queue;
 mod reproduction;
