@@ -4,7 +4,8 @@
 use std::time::Instant;
 
 use tenon_engine::command::RunObject;
-use tenon_engine::{Command, Engine, RunId, Submission, Time};
+use tenon_engine::run_context::RunContext;
+use tenon_engine::{Command, Engine, Rules, RunId, Submission, Time};
 use tenon_tekton::Object;
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::load::{Source, load};
@@ -68,7 +69,7 @@ fn round(yaml: &str) -> f64 {
         resolved: Default::default(),
         to_resolve: false,
         materials_size: None,
-        context: None,
+        context: Some(Box::new(RunContext::with_rules(Rules::Current))),
         delegated: false,
         origin: None,
     };

@@ -36,8 +36,6 @@ struct Applicant {
     origin: Option<Box<VerifiedOrigin>>,
     group: GroupId,
     membership: GroupSettings,
-    /// Whether the order of commits matters. Runs of older releases must replay without it.
-    keeps_order: bool,
 }
 
 impl Applicant {
@@ -48,7 +46,6 @@ impl Applicant {
             origin: submission.origin.clone(),
             group,
             membership,
-            keeps_order: submission.has_generation_15_limits(),
         }
     }
 }
@@ -85,7 +82,7 @@ impl Engine {
 
     fn admit(&mut self, now: Time, log: &mut EventBuffer, applicant: &Applicant) -> Admission {
         let Applicant { group: id, membership, .. } = applicant;
-        if membership.policy == GroupFullPolicy::CancelRunning && applicant.keeps_order {
+        if membership.policy == GroupFullPolicy::CancelRunning {
             self.replace(now, log, applicant, self.find_overtaken_runs(applicant));
         }
         let Some(group) = self.groups.get(id) else { return Admission::Begins };
@@ -107,13 +104,11 @@ impl Engine {
         let limit = usize::try_from(membership.limit).unwrap_or(usize::MAX);
         let too_many = (running + 1).saturating_sub(limit);
         let mut active: Vec<RunId> = group.running.iter().copied().filter(may_replace).collect();
-        if applicant.keeps_order {
-            // Otherwise, a pull request could get a main branch's run cancelled by taking a place.
-            let is_protected = |origin: &VerifiedOrigin| {
-                origin.has_repository() && !origin.is_proposal() && origin.is_representative()
-            };
-            active.sort_by_key(|run| self.origin_of(*run).is_some_and(is_protected));
-        }
+        // Otherwise, a pull request could get a main branch's run cancelled by taking a place.
+        let is_protected = |origin: &VerifiedOrigin| {
+            origin.has_repository() && !origin.is_proposal() && origin.is_representative()
+        };
+        active.sort_by_key(|run| self.origin_of(*run).is_some_and(is_protected));
         let superseded: Vec<RunId> = waiting.chain(active.into_iter().take(too_many)).collect();
         self.replace(now, log, applicant, superseded);
         match self.groups.get(id) {
@@ -162,8 +157,7 @@ impl Engine {
         };
         let all = group.running.iter().chain(group.waiting.iter().map(|(_, run)| run));
         let current = all.filter(|run| is_current(self.origin_of(**run))).count();
-        applicant.keeps_order
-            && is_current(applicant.origin.as_deref())
+        is_current(applicant.origin.as_deref())
             && u32::try_from(current).is_ok_and(|current| current < applicant.membership.limit)
     }
 
@@ -174,7 +168,7 @@ impl Engine {
         let manual = VerifiedOrigin::default();
         let rival = self.origin_of(other).unwrap_or(&manual);
         // A run that was pending or resolving must not cancel the run of a later commit.
-        let has_waited = applicant.keeps_order && self.contains(applicant.run);
+        let has_waited = self.contains(applicant.run);
         let is_later =
             other > applicant.run && rival.is_representative() && origin.has_same_source(rival);
         origin.may_replace(rival) && !(has_waited && is_later)

@@ -26,13 +26,13 @@ use tenon_tekton::v1::{
     WorkspaceBinding,
 };
 
-use crate::command::{CancelMode, RunObject, Submission};
+use crate::command::{RunObject, Submission};
 use crate::policy::RunPolicy;
 use crate::resolved::task_run_params;
 use crate::run::{Run, is_pipeline, resolve_pipeline, resolve_pipeline_task, resolve_task_run};
 use crate::taskrun::{TaskRunState, find_step_actions};
-use crate::work::{Requirements, StopReason, Work};
-use crate::{AttemptId, Engine, RunId};
+use crate::work::Requirements;
+use crate::{AttemptId, Engine, Rules, RunId};
 
 /// The label of a run that selects where it is executed. Its only value is [`CLUSTER`].
 pub const BACKEND: &str = "tenon.dev/backend";
@@ -44,7 +44,7 @@ const CLUSTER_BACKEND_LABEL: &str = "tenon.dev/backend-cluster";
 /// The label of agents that can copy the directories of workspaces to and from their Kubernetes
 /// cluster.
 const CLUSTER_FILES_LABEL: &str = "tenon.dev/cluster-files";
-/// The label of agents that report Tekton's decisions. Agents of older releases do not.
+/// The label of agents that report Tekton's decisions.
 const CLUSTER_VERDICTS_LABEL: &str = "tenon.dev/cluster-verdicts";
 /// The annotation of a run that names no namespace, so that the agent chooses one in Kubernetes.
 pub const IMPLICIT_NAMESPACE: &str = "tenon.dev/implicit-namespace";
@@ -134,10 +134,9 @@ impl Submission {
         Ok(object)
     }
 
-    /// Returns the reason why a run for a Kubernetes cluster cannot be converted. Runs before
-    /// generation 17 only fail when an agent misses the converted object.
+    /// Returns the reason why a run for a Kubernetes cluster cannot be converted.
     pub(crate) fn find_conversion_rejection(&self) -> Option<Rejection> {
-        if !self.delegated || self.generation() < Some(17) {
+        if !self.delegated {
             return None;
         }
         match self.as_one_object() {
@@ -147,11 +146,10 @@ impl Submission {
         }
     }
 
-    /// Leaves the choice of the namespace to the agent if the user has not chosen one. Before
-    /// generation 16, agents of different releases share a run, and would choose differently.
+    /// Leaves the choice of the namespace to the agent if the user has not chosen one.
     fn remove_implicit_namespace(&self, metadata: &mut ObjectMeta) {
         let is_implicit = metadata.annotations.contains_key(IMPLICIT_NAMESPACE);
-        if is_implicit && metadata.namespace == "default" && self.generation() >= Some(16) {
+        if is_implicit && metadata.namespace == "default" {
             metadata.namespace.clear();
         }
     }
@@ -183,8 +181,7 @@ impl Submission {
         budget: &Budget,
     ) -> Result<PipelineRun, ConversionError> {
         let mut whole = run.clone();
-        let (name, found) =
-            resolve_pipeline(&mut whole, &self.pipelines, &self.resolved, budget, false)?;
+        let (name, found) = resolve_pipeline(&mut whole, &self.pipelines, &self.resolved, budget)?;
         let embedded = whole.spec.pipeline_spec.take();
         let Some(mut spec) = found.cloned().or(embedded) else {
             return Err(ConversionError::Impossible(
@@ -267,7 +264,7 @@ impl Submission {
                 with.set(format!("tasks.{name}.reason"), reason.clone());
                 with.set(format!("tasks.{name}.matrix.length"), runs(name).len().to_string());
             }
-            if self.generation() >= Some(18) {
+            if self.rules() == Rules::Current {
                 let text = serde_json::to_string(&task.params).unwrap_or_default();
                 for expression in expressions(&text) {
                     if let Some(TaskVariable::ResultLength { task: name, result }) =
@@ -473,14 +470,6 @@ pub enum DelegatedTask {
     Run,
     /// The TaskRun with this name.
     TaskRun(String),
-    /// The TaskRun that the engine expects for a run of a generation before 16.
-    Predicted {
-        /// The name of the task in its Pipeline. Empty if the run is a single TaskRun.
-        pipeline_task: String,
-        /// The index of the TaskRun's combination in the matrix, starting at 0. `None` if the task
-        /// has no matrix.
-        row: Option<u32>,
-    },
 }
 
 impl Run {
@@ -495,22 +484,6 @@ impl Run {
             needs.node_selector.insert(CLUSTER_VERDICTS_LABEL.to_owned(), "true".to_owned());
         }
         Requirements { home: self.delegate.clone(), ..needs }
-    }
-
-    /// Returns the work item that cancels a run of a generation before 16 on its Kubernetes cluster,
-    /// or `None` if no cancellation is needed.
-    pub(crate) fn cancellation_work(&self) -> Option<Work> {
-        let agent = self.delegate.clone().filter(|_| self.delegation.is_none())?;
-        let mode = match &self.pipeline {
-            Some(run) if run.is_halted() || run.finally_timed_out => Some(CancelMode::Cancelled),
-            Some(run) if run.tasks_timed_out => Some(CancelMode::CancelledRunFinally),
-            Some(run) => run.cancel,
-            None => {
-                let stopping = self.task_runs.first().and_then(|it| it.attempt.stopping);
-                stopping.filter(|why| *why == StopReason::Cancelled).map(|_| CancelMode::Cancelled)
-            }
-        };
-        Some(Work::CancelOnCluster { run: self.id(), agent, mode: mode? })
     }
 }
 
@@ -534,15 +507,7 @@ impl Engine {
         if run.is_observer(attempt) {
             return Some(DelegatedTask::Run);
         }
-        let task_run = run.task_run(&attempt.task_run)?;
-        if let Some(followed) = &task_run.followed {
-            return Some(DelegatedTask::TaskRun(followed.name.clone()));
-        }
-        let tasks = run.pipeline.as_ref().map(|pipeline| &pipeline.tasks);
-        let task = tasks.zip(task_run.pipeline_task).map(|(tasks, index)| &tasks[index].task);
-        Some(DelegatedTask::Predicted {
-            pipeline_task: task.map(|task| task.name.clone()).unwrap_or_default(),
-            row: task_run.matrix.as_ref().map(|cell| cell.index),
-        })
+        let followed = run.task_run(&attempt.task_run)?.followed.as_ref()?;
+        Some(DelegatedTask::TaskRun(followed.name.clone()))
     }
 }

@@ -286,8 +286,7 @@ pub struct Submission {
     /// coordinators has accepted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub context: Option<Box<crate::run_context::RunContext>>,
-    /// The operators' lists of hosts, the run's forge, and whether the run records its hosts. This
-    /// field has its default value in runs before generation 17.
+    /// The operators' lists of hosts, the run's forge, and whether the run records its hosts.
     #[serde(default, skip_serializing_if = "HostLimits::is_default")]
     pub host_limits: HostLimits,
 }

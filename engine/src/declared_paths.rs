@@ -1,8 +1,6 @@
 //! The annotations in which a task lists paths: its cached directories and its inputs.
 //!
-//! They are lists that are separated by commas or line breaks. They have no effect in runs without
-//! [`RunContext::has_warm_caches`](crate::run_context::RunContext::has_warm_caches), so that the
-//! commands of older releases replay unchanged.
+//! They are lists that are separated by commas or line breaks.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +12,6 @@ use tenon_tekton::pod::PRIVATE_PATHS;
 use tenon_tekton::v1::{Param, ParamSpec};
 
 use crate::build_key::build_key;
-use crate::event_buffer::EventHeader;
 use crate::run::Run;
 use crate::task_cache::HIDDEN_SECRET_MARK;
 use crate::taskrun::{TaskRunState, find_step_actions};
@@ -64,11 +61,8 @@ pub struct BuildCaches {
     pub paths: Vec<String>,
 }
 
-/// Returns the annotations with lists of paths that have an effect in a run with warm caches.
-fn list_annotations(header: &EventHeader) -> impl Iterator<Item = &'static str> + use<> {
-    let newer = header.has_rules_of_generation_16().then_some(BUILD_CACHE_PATHS);
-    [CACHE_PATHS, INPUTS].into_iter().chain(newer)
-}
+/// The annotations with lists of paths.
+const LIST_ANNOTATIONS: [&str; 3] = [CACHE_PATHS, INPUTS, BUILD_CACHE_PATHS];
 
 /// Splits the value of an annotation into its entries. Lines that start with `#` are comments.
 pub(crate) fn split(text: &str) -> Result<Vec<String>, String> {
@@ -288,23 +282,18 @@ impl TaskRunState {
     }
 
     /// Lets the Task's own lists of paths replace those that the TaskRun has inherited.
-    pub(crate) fn prefer_own_paths(
-        &mut self,
-        header: &EventHeader,
-        embedded: Option<&BTreeMap<String, String>>,
-    ) {
+    pub(crate) fn prefer_own_paths(&mut self, embedded: Option<&BTreeMap<String, String>>) {
         let own = embedded.unwrap_or(&self.resolved.annotations);
-        let newer = [CLEAN_COPY, TEST_REPORTS, INCOMPLETE_TEST_REPORTS];
-        let newer = newer.into_iter().filter(|_| header.has_rules_of_generation_16());
         // A path that the run keeps private must stay so.
-        if let Some(value) = own.get(PRIVATE_PATHS).filter(|_| header.has_rules_of_generation_17())
-        {
+        if let Some(value) = own.get(PRIVATE_PATHS) {
             let all = self.object.metadata.annotations.entry(PRIVATE_PATHS.to_owned()).or_default();
             if all != value {
                 *all = format!("{all}\n{value}");
             }
         }
-        for key in list_annotations(header).chain(newer) {
+        for key in
+            LIST_ANNOTATIONS.into_iter().chain([CLEAN_COPY, TEST_REPORTS, INCOMPLETE_TEST_REPORTS])
+        {
             if let Some(value) = own.get(key) {
                 self.object.metadata.annotations.insert(key.to_owned(), value.clone());
             }
@@ -315,7 +304,6 @@ impl TaskRunState {
     /// its run. Params of the task take precedence, and are substituted later.
     pub(crate) fn propagate_params_to_paths(
         &mut self,
-        header: &EventHeader,
         declared: &[ParamSpec],
         given: &[Param],
         budget: &Budget,
@@ -325,8 +313,7 @@ impl TaskRunState {
             own_given.iter().any(|param| param.name == *name)
                 || own_declared.iter().any(|param| param.name == *name && param.default.is_some())
         };
-        let reports = header.has_rules_of_generation_16().then_some(TEST_REPORTS);
-        for key in list_annotations(header).chain(reports) {
+        for key in LIST_ANNOTATIONS.into_iter().chain([TEST_REPORTS]) {
             let Some(text) = self.object.metadata.annotations.get_mut(key) else { continue };
             if !text.contains("$(params") || self.resolved.annotations.contains_key(key) {
                 continue;
@@ -358,9 +345,8 @@ impl Run {
     pub(crate) fn resolve_path_lists(&mut self, index: usize) {
         let task_run = &self.task_runs[index];
         let annotations = &task_run.object.metadata.annotations;
-        let is_supported = self.header.has_warm_caches() && !self.materials.delegated;
-        let has_lists = list_annotations(&self.header).any(|key| annotations.contains_key(key));
-        if is_supported && has_lists && task_run.path_lists.is_none() {
+        let has_lists = LIST_ANNOTATIONS.iter().any(|key| annotations.contains_key(*key));
+        if !self.materials.delegated && has_lists && task_run.path_lists.is_none() {
             let lists = self.create_path_lists(task_run);
             self.task_runs[index].path_lists = lists.ok().map(Box::new);
         }
@@ -387,9 +373,7 @@ impl Run {
             inputs: patterns.map_err(|why| format!("invalid annotation {INPUTS}: {why}")),
             build: None,
         };
-        if self.header.has_rules_of_generation_16()
-            && let Ok(all) = &mut lists.cache_paths
-        {
+        if let Ok(all) = &mut lists.cache_paths {
             let entries = resolve(BUILD_CACHE_PATHS, is_native)?;
             match entries.and_then(|entries| add_build_paths(all, &entries)) {
                 Ok(paths) if paths.is_empty() => {}

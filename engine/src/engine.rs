@@ -535,6 +535,11 @@ impl Engine {
         self.runs.keys().copied()
     }
 
+    /// Returns the [generation](crate::run_context::RunContext::generation) of a run, if it has one.
+    pub fn generation_of(&self, run: RunId) -> Option<u32> {
+        self.runs.get(&run)?.header.generation()
+    }
+
     /// Returns whether the engine still has the state of the run.
     pub fn contains(&self, run: RunId) -> bool {
         self.runs.contains_key(&run)

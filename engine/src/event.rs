@@ -25,7 +25,9 @@ use crate::usage::ResourceUsage;
 use crate::{RunId, Time};
 
 /// The type of an event, such as `task-start`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
 #[serde(rename_all = "kebab-case")]
 pub enum Kind {
     /// The run starts.

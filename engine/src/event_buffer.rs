@@ -3,12 +3,11 @@
 //! 3).
 
 use serde::{Deserialize, Serialize};
-use tenon_tekton::when::PatternSyntax;
 
 use crate::cancellation::Cancellation;
 use crate::event::{Event, Kind};
 use crate::run_context::RunDescription;
-use crate::{RunId, Submission, Time, TraceContext};
+use crate::{Rules, RunId, Submission, Time, TraceContext};
 
 /// The events that the current command has caused so far, and the next sequence number.
 #[derive(Debug)]
@@ -79,40 +78,13 @@ impl EventHeader {
         self.description = RunDescription::new(submission, accepted);
     }
 
-    /// Returns whether the events of the run have the keys that describe it and its tasks.
-    pub(crate) fn is_described(&self) -> bool {
-        self.description.is_some()
+    /// See [`crate::run_context::RunContext::generation`].
+    pub(crate) fn generation(&self) -> Option<u32> {
+        self.description.as_ref()?.generation()
     }
 
-    /// See [`crate::Submission::has_generation_15_limits`].
-    pub(crate) fn has_generation_15_limits(&self) -> bool {
-        self.has_warm_caches()
-    }
-
-    /// Returns whether the run can have build caches, and never caches a task with a failed step.
-    pub(crate) fn has_rules_of_generation_16(&self) -> bool {
-        self.description.as_ref().and_then(|description| description.generation()) >= Some(16)
-    }
-
-    /// Returns whether the run's tasks can work on copies of their claims.
-    pub(crate) fn has_rules_of_generation_17(&self) -> bool {
-        self.description.as_ref().and_then(|description| description.generation()) >= Some(17)
-    }
-
-    /// Returns whether the run's tasks only start if everything that they name exists.
-    pub(crate) fn has_rules_of_generation_18(&self) -> bool {
-        self.description.as_ref().and_then(|description| description.generation()) >= Some(18)
-    }
-
-    /// Returns the syntax of the regular expressions in the run's `when` expressions.
-    pub(crate) fn pattern_syntax(&self) -> PatternSyntax {
-        if self.has_rules_of_generation_17() { PatternSyntax::Go } else { PatternSyntax::Rust }
-    }
-
-    /// Returns the value for a key of an event, unless it is only a placeholder. Runs before
-    /// generation 17 keep their placeholders, because older coordinators store them too.
-    pub(crate) fn if_known<T>(&self, is_known: bool, value: T) -> Option<T> {
-        (is_known || !self.has_rules_of_generation_17()).then_some(value)
+    pub(crate) fn rules(&self) -> Rules {
+        Rules::of_generation(self.generation())
     }
 
     /// See [`crate::run_context::RunContext::is_local`].
@@ -133,11 +105,6 @@ impl EventHeader {
     /// Returns the run whose task has started this run. `None` for a rerun.
     pub(crate) fn parent_run(&self) -> Option<RunId> {
         self.description.as_ref()?.parent_run()
-    }
-
-    /// See [`crate::run_context::RunContext::has_warm_caches`].
-    pub(crate) fn has_warm_caches(&self) -> bool {
-        self.description.as_ref().is_some_and(|description| description.has_warm_caches())
     }
 
     /// Returns the name that all runs of the pipeline share. Empty if the run has no context.

@@ -11,7 +11,7 @@ use tenon_tekton::v1::{PipelineRef, PipelineRun, PipelineRunSpec};
 
 use crate::origin::StarterKind;
 use crate::resolved::ResolvedReference;
-use crate::{RunId, RunObject, Submission};
+use crate::{Rules, RunId, RunObject, Submission};
 
 /// The name of a resolver that does not exist.
 const RESOLVER: &str = "failed-start";
@@ -56,7 +56,7 @@ impl Submission {
     pub fn is_failed_schedule_start(&self) -> bool {
         let reference = self.run_reference().filter(|reference| reference.resolver == RESOLVER);
         let resolved = reference.and_then(|reference| self.resolved.get(&reference.key()));
-        self.generation() >= Some(18)
+        self.rules() == Rules::Current
             && resolved.is_some_and(|resolved| resolved.error.is_some())
             && self
                 .origin

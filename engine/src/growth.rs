@@ -9,14 +9,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tenon_tekton::budget::{
-    Budget, MAX_CLUSTER_SIZE, MAX_NAMESPACE_SIZE, MAX_OPERATIONS, MAX_SHARED_SIZE, MAX_SIZE, Weight,
+    Budget, MAX_CLUSTER_SIZE, MAX_NAMESPACE_SIZE, MAX_OPERATIONS, MAX_SIZE, Weight,
 };
 
 use crate::origin::OriginClass;
 use crate::run::Run;
 use crate::{RunId, Submission, VerifiedOrigin};
 
-/// The size in bytes that a run can have, regardless of the large runs.
+/// The size in bytes up to which a run does not count as backlog.
 const FREE_SIZE: usize = 512 << 10;
 /// A run is large if its submission has more than this size in bytes.
 const LARGE_SUBMISSION_SIZE: usize = 128 << 10;
@@ -44,8 +44,6 @@ type Queue = (Pool, bool);
 struct Size {
     /// The size of all runs except those that wait as text.
     whole: usize,
-    /// The parts of `whole` that exceed [`FREE_SIZE`].
-    excess: usize,
     started: usize,
     /// The parts of the started runs that exceed [`FREE_SIZE`], without the Pods on agents.
     backlog: usize,
@@ -62,7 +60,7 @@ impl Size {
         let later = run.planned_task_runs.saturating_sub(run.task_runs.len());
         let own = own + later.saturating_mul(TASK_RUN_SIZE).min(MAX_SIZE.saturating_sub(own));
         let whole = own + run.pods.total();
-        let size = Size { whole, excess: whole.saturating_sub(FREE_SIZE), ..Size::default() };
+        let size = Size { whole, ..Size::default() };
         let backlog = (own + run.pods.waiting()).saturating_sub(FREE_SIZE);
         if run.held_submission().is_some() {
             size
@@ -74,7 +72,6 @@ impl Size {
     fn combine(self, other: Size, operation: fn(usize, usize) -> usize) -> Size {
         Size {
             whole: operation(self.whole, other.whole),
-            excess: operation(self.excess, other.excess),
             started: operation(self.started, other.started),
             backlog: operation(self.backlog, other.backlog),
             queued: operation(self.queued, other.queued),
@@ -112,41 +109,24 @@ impl RunSizes {
     /// Returns the size in bytes that a new run may have. It leaves a quarter of the totals free, so
     /// that new runs fail before the active ones. `None` if it has no origin.
     pub(crate) fn ceiling_of_new(&self, submission: &Submission) -> Option<usize> {
-        let quarters = submission.has_generation_15_limits().then_some(3);
-        let is_current = submission.generation() >= Some(16);
-        let pools = pools_of(submission.origin.as_deref()?, is_current);
-        Some(self.room(&pools, Size::default(), quarters, !is_current))
+        Some(self.room(&pools_of(submission.origin.as_deref()?), Size::default(), 3))
     }
 
     /// Returns the size in bytes up to which a run's budget may grow now. `None` if it has no origin.
     pub(crate) fn ceiling(&self, run: &Run) -> Option<usize> {
-        let quarters = run.header.has_generation_15_limits().then_some(4);
-        let limits_excess = !run.header.has_rules_of_generation_16();
         let room = match self.runs.get(&run.id()) {
-            Some(own) => self.room(&own.pools, own.size, quarters, limits_excess),
-            None => {
-                let pools = pools_of(run.materials.origin.as_deref()?, !limits_excess);
-                self.room(&pools, Size::default(), quarters, limits_excess)
-            }
+            Some(own) => self.room(&own.pools, own.size, 4),
+            None => self.room(&pools_of(run.materials.origin.as_deref()?), Size::default(), 4),
         };
         Some(room.saturating_sub(run.pods.total()))
     }
 
-    /// `quarters` is the usable share of the totals. Runs of older releases replay without them.
-    fn room(
-        &self,
-        pools: &[Pool; 2],
-        own: Size,
-        quarters: Option<usize>,
-        limits_excess: bool,
-    ) -> usize {
+    /// `quarters` is the usable share of the totals.
+    fn room(&self, pools: &[Pool; 2], own: Size, quarters: usize) -> usize {
         let others = |pool| self.size_of(pool).combine(own, usize::saturating_sub);
         let [namespace, cluster] = pools.each_ref().map(others);
-        let shared = FREE_SIZE + MAX_SHARED_SIZE.saturating_sub(namespace.excess);
-        let Some(quarters) = quarters else { return shared };
         let left = |limit: usize, used: Size| (limit / 4 * quarters).saturating_sub(used.whole);
-        let room = left(MAX_NAMESPACE_SIZE, namespace).min(left(MAX_CLUSTER_SIZE, cluster));
-        if limits_excess { room.min(shared) } else { room }
+        left(MAX_NAMESPACE_SIZE, namespace).min(left(MAX_CLUSTER_SIZE, cluster))
     }
 
     /// Returns how a run must wait for memory, or `None` if it can start.
@@ -217,8 +197,7 @@ impl RunSizes {
             self.change_pools(&before, usize::saturating_sub);
             self.change_queue(&before, |runs, turn| runs.remove(&(turn, id)));
         }
-        if let Some(pools) = origin.map(|it| pools_of(it, run.header.has_rules_of_generation_16()))
-        {
+        if let Some(pools) = origin.map(pools_of) {
             let member = Member { pools, size, position };
             self.change_pools(&member, usize::saturating_add);
             self.change_queue(&member, |runs, turn| runs.insert((turn, id)));
@@ -254,12 +233,11 @@ impl RunSizes {
 /// belong to its parent, which waits for it.
 fn pools_while_waiting(submission: &Submission) -> Option<[Pool; 2]> {
     let origin = submission.origin.as_deref().filter(|origin| origin.parent().is_none())?;
-    (submission.generation() >= Some(16)).then(|| pools_of(origin, true))
+    Some(pools_of(origin))
 }
 
-/// Runs of older releases must replay with one pool for all pull requests.
-fn pools_of(origin: &VerifiedOrigin, separates_forks: bool) -> [Pool; 2] {
-    let class = (origin.class(), separates_forks && origin.from_fork);
+fn pools_of(origin: &VerifiedOrigin) -> [Pool; 2] {
+    let class = (origin.class(), origin.from_fork);
     [(Some(origin.namespace.clone()), class), (None, class)]
 }
 
@@ -270,9 +248,9 @@ pub struct CommandWork(usize);
 
 impl CommandWork {
     /// Adds the work of one change of a run. `before` is a copy of the run's budget from before the
-    /// change. Runs of older releases replay without this limit.
+    /// change.
     pub(crate) fn add(&mut self, run: &Run, before: &Budget) {
-        if run.header.has_generation_15_limits() && !before.is_exceeded() {
+        if !before.is_exceeded() {
             let budget = &run.materials.budget;
             let growth = budget.size().saturating_sub(before.size());
             let operations = if budget.is_exceeded() {

@@ -100,12 +100,10 @@ impl RunPolicy {
         if let (Some(group), Some(origin)) = (&mut policy.group, &submission.origin) {
             group.key = origin.concurrency_group(std::mem::take(&mut group.key));
         }
-        if submission.origin.as_ref().is_some_and(|origin| origin.from_fork)
-            && submission.has_generation_15_limits()
-        {
+        if submission.origin.as_ref().is_some_and(|origin| origin.from_fork) {
             policy.priority = policy.priority.min(DEFAULT_PRIORITY);
         }
-        if submission.generation() >= Some(17) && !submission.delegated {
+        if !submission.delegated {
             policy.is_separate = asks_for_separate_workspaces(submission, policy.snapshots)?;
         }
         Ok(policy)
@@ -163,9 +161,7 @@ impl RunPolicy {
 impl Submission {
     /// Returns whether each task works on its own copy of the claims from the run's templates.
     pub fn has_separate_workspaces(&self) -> bool {
-        self.generation() >= Some(17)
-            && !self.delegated
-            && asks_for_separate_workspaces(self, None) == Ok(true)
+        !self.delegated && asks_for_separate_workspaces(self, None) == Ok(true)
     }
 }
 

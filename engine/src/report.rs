@@ -102,7 +102,7 @@ pub enum Report {
         /// The duration of the preparation, and the images that were pulled.
         prepared: Box<Preparation>,
     },
-    /// The agent has a warning for the user. Only runs of generation 16 get this report.
+    /// The agent has a warning for the user.
     Warning {
         /// The time of the warning, by the agent's clock.
         time: Time,
@@ -116,8 +116,7 @@ pub enum Report {
         /// A summary of the test reports.
         tests: Box<TestSummary>,
     },
-    /// The agent has listed the hosts that the task has tried to reach. Only runs of generation 17
-    /// get this report.
+    /// The agent has listed the hosts that the task has tried to reach.
     Hosts {
         /// The time at which the steps had ended, by the agent's clock.
         time: Time,
@@ -191,14 +190,6 @@ impl Report {
             }
             Report::DirectoryCachesSaved { caches, .. } => directory_cache::limit_saved(caches),
             _ => {}
-        }
-    }
-
-    /// Removes the parts of [`Report::Ended`] that older releases do not know.
-    pub fn remove_cache_details(&mut self) {
-        if let Report::Ended { directory_caches, inputs, .. } = self {
-            directory_caches.clear();
-            *inputs = None;
         }
     }
 

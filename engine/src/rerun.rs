@@ -457,9 +457,7 @@ impl Submission {
             rerun.identity = None;
         }
         let is_fresh = rerun.identity.is_none();
-        // Older coordinators would store the submission without this field.
-        let earlier = self.rerun.as_ref().filter(|_| self.has_generation_15_limits());
-        let rerun = Rerun { first: earlier.map(Rerun::first_run), ..rerun };
+        let rerun = Rerun { first: self.rerun.as_ref().map(Rerun::first_run), ..rerun };
         let mut new = Submission { run_id, rerun: Some(rerun), ..self.clone() };
         // A rerun gets the current lists of the operators, and obeys the pipeline's own.
         new.host_limits.lists.clear();

@@ -263,7 +263,7 @@ impl Run {
     pub(crate) fn push_resolver_events(&mut self, log: &mut EventBuffer) {
         // Native steps are resolved without a request and have no start time.
         let asked = self.materials.resolved.values().filter(|found| found.start != Time::default());
-        let span_id = self.header.is_described().then(|| self.header.run.span_id());
+        let span_id = Some(self.header.run.span_id());
         for found in asked {
             let mut event = self.header.event(Kind::ResolverStart, found.start);
             event.span_id.clone_from(&span_id);

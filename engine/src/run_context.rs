@@ -1,7 +1,4 @@
 //! The context of a run that its events show, such as its URL, labels and params.
-//!
-//! Only runs with a [`RunContext`] get the keys that describe the run and its tasks. The events of
-//! other runs stay exactly as older releases have stored them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,11 +12,7 @@ use crate::event_buffer::non_empty;
 use crate::origin::{BRANCH_PREFIX, StarterKind};
 use crate::resolved::task_run_reference;
 use crate::run_warnings::RunWarning;
-use crate::{RunId, RunObject, Submission, Time, VerifiedOrigin, trace_state};
-
-/// The version of the rules that new runs get. Increment it for the first change of a rule or of a
-/// replicated command after a release.
-pub const GENERATION: u32 = 18;
+use crate::{Rules, RunId, RunObject, Submission, Time, VerifiedOrigin, trace_state};
 
 /// The maximum size of one label or param in an event, in bytes.
 const MAX_ENTRY_BYTES: usize = 1024;
@@ -54,11 +47,10 @@ pub struct RunContext {
     /// Whether labels or params were omitted because of their size.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_truncated: bool,
-    /// Whether all coordinators support cached directories and declared inputs. Otherwise, the
-    /// annotations for them have no effect, as in older releases.
+    /// True for all new runs. Without it, the previous release ignores caches and some limits.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_warm_caches: bool,
-    /// The generation of the coordinators whose rules apply to the run. `None` before generation 16.
+    /// The generation of the coordinators whose rules apply to the run. `None` in early releases.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub generation: Option<u32>,
     /// The directory of the project, for local runs.
@@ -79,9 +71,17 @@ pub struct RunContext {
 }
 
 impl RunContext {
-    /// Creates the context of a new run that follows the rules of this generation.
-    pub fn with_rules(generation: u32) -> RunContext {
-        RunContext { generation: Some(generation), has_warm_caches: true, ..RunContext::default() }
+    /// Creates the context of a new run that follows these rules.
+    pub fn with_rules(rules: Rules) -> RunContext {
+        let mut context = RunContext::default();
+        context.set_rules(rules);
+        context
+    }
+
+    /// Selects the rules of a new run.
+    pub fn set_rules(&mut self, rules: Rules) {
+        self.generation = Some(rules.generation());
+        self.has_warm_caches = true;
     }
 }
 
@@ -108,25 +108,19 @@ pub struct ParentTask {
 }
 
 impl Submission {
-    /// Returns whether the limits that generation 15 introduced apply to this run. Older runs must
-    /// replay without them. That generation also introduced warm caches, so one field records both.
-    pub fn has_generation_15_limits(&self) -> bool {
-        self.has_warm_caches()
-    }
-
     /// See [`RunContext::generation`].
     pub fn generation(&self) -> Option<u32> {
         self.context.as_ref()?.generation
     }
 
+    /// Returns the rules that the run follows.
+    pub fn rules(&self) -> Rules {
+        Rules::of_generation(self.generation())
+    }
+
     /// See [`RunContext::defined_claims`].
     pub fn defined_claims(&self) -> BTreeSet<String> {
         self.context.as_ref().map(|context| context.defined_claims.clone()).unwrap_or_default()
-    }
-
-    /// See [`RunContext::has_warm_caches`].
-    pub fn has_warm_caches(&self) -> bool {
-        self.context.as_ref().is_some_and(|context| context.has_warm_caches)
     }
 
     /// Copies the labels and params of the run into its context, if it has one. Labels and default
@@ -257,10 +251,6 @@ impl RunDescription {
             accepted,
             queued_ms: None,
         }))
-    }
-
-    pub(crate) fn has_warm_caches(&self) -> bool {
-        self.context.has_warm_caches
     }
 
     pub(crate) fn generation(&self) -> Option<u32> {

@@ -45,14 +45,8 @@ impl Submission {
     }
 
     /// Prepares the warnings for storage. `mask` removes secrets from a text.
-    ///
-    /// Runs before generation 17 lose their warnings. Older coordinators do not know them, and all
-    /// coordinators must store the same events.
     pub fn finish_warnings(&mut self, mask: impl Fn(&mut String)) {
         let Some(context) = &mut self.context else { return };
-        if context.generation < Some(17) {
-            context.warnings.clear();
-        }
         context.warnings.iter_mut().for_each(|warning| mask(&mut warning.message));
     }
 }

@@ -61,7 +61,7 @@ pub struct SharedClaim {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reserved_by: Option<String>,
     /// The decision of each main-branch pipeline that has used the claim, by `REPOSITORY PIPELINE`.
-    /// The keys from runs before generation 15 name only the repository.
+    /// The stored keys of early releases name only the repository.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     decisions: BTreeMap<String, ReservationDecision>,
     /// The runs that currently need the PersistentVolumeClaim. Each run is mapped to the indexes of
@@ -295,9 +295,7 @@ impl SharedClaims {
                     }
                     for (name, key) in self.shared_keys(run, &written) {
                         let used = uses.iter().find(|used| used.claim == name);
-                        let saved = used.filter(|used| {
-                            used.saved.is_some() && run.header.has_rules_of_generation_17()
-                        });
+                        let saved = used.filter(|used| used.saved.is_some());
                         self.change(&key, |claim| {
                             claim.record_end(used, counts);
                             if let Some((place, saved)) = claim.place.as_mut().zip(saved) {
@@ -336,7 +334,7 @@ impl SharedClaims {
     }
 
     /// Like [`SharedClaims::bind`] for all claims of an attempt, but a missing claim becomes the run's
-    /// own. Used for delegated runs, and for runs before generation 18.
+    /// own. Used for delegated runs, and with [`Rules::Previous`](crate::Rules::Previous).
     fn bind_claim_names(&mut self, run: &mut Run, index: usize, of_parent: Option<&RunClaims>) {
         let needs = run.task_runs[index].requirements().clone();
         for name in &needs.claims {
@@ -417,10 +415,7 @@ impl SharedClaim {
         if let Some(repository) = self.reserved_by.clone().filter(|_| self.decisions.is_empty()) {
             self.decisions.entry(repository).or_default();
         }
-        let key = match run.header.has_generation_15_limits() {
-            true => format!("{} {}", main.repository, main.pipeline),
-            false => main.repository.clone(),
-        };
+        let key = format!("{} {}", main.repository, main.pipeline);
         if self.decisions.len() >= MAX_DECISIONS {
             self.decisions.retain(|_, decision| !decision.is_shared);
             if self.decisions.len() >= MAX_DECISIONS && !self.decisions.contains_key(&key) {

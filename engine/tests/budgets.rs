@@ -1,8 +1,6 @@
 //! Runs that grow after parsing fail alone, with the name of the limit. The submissions are not
 //! validated, like those in a stored log.
 
-use std::ops::Range;
-
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 use serde_json::{Value, json};
@@ -11,7 +9,6 @@ use tenon_engine::custom::Decision;
 use tenon_engine::event::Status;
 use tenon_engine::report::{ArtifactFiles, Outcome, Report, StepEnd};
 use tenon_engine::rerun::{KeptTask, Rerun};
-use tenon_engine::run_context::GENERATION;
 use tenon_engine::{Command, Engine, RunId, RunObject, Submission, Time, VerifiedOrigin, Work};
 use tenon_tekton::budget::{Exceeded, MAX_SIZE};
 
@@ -379,41 +376,9 @@ fn a_concurrency_key_cannot_grow() {
 }
 
 #[test]
-fn large_runs_before_generation_16_share_a_limit_that_leaves_room_for_the_main_branch() {
-    let mut engine = Engine::new();
-    // The Secrets of other runs use all but 9 MiB of the limits for forks and for manual runs.
-    let origins = [super::origins::fork(7), super::origins::manual()];
-    for (number, origin) in (100..110).zip(origins.into_iter().cycle()) {
-        let run = task_run(json!({"taskSpec": script("true")}));
-        let run = Submission { materials_size: Some(50 << 20), ..run };
-        let id = submit(&mut engine, number, origin, with_generation(15, run));
-        assert!(engine.outcome(id).is_none());
-    }
-    let mut submit = |number: u128, origin, copies: usize| {
-        let steps = script(&"$(params.a)".repeat(copies));
-        let run = task_run(json!({"params": [param("a", text(100))], "taskSpec": steps}));
-        let run = with_generation(14, run);
-        let run_id = RunId(ulid::Ulid(number));
-        let submission = Box::new(Submission { run_id, ..super::origins::with(origin, run) });
-        engine.apply(Command::Submit { time: Time(1), submission });
-        engine.outcome(run_id).map(|outcome| outcome.message)
-    };
-    let refusal = (1..40).find_map(|number| submit(number, super::origins::fork(7), 10));
-    assert!(refusal.unwrap().contains("common size limit of 256 MiB"));
-    assert_eq!(submit(40, super::origins::fork(7), 0), None);
-    assert!((50..90).any(|number| submit(number, super::origins::manual(), 10).is_some()));
-    assert_eq!(submit(41, super::origins::main_branch(), 10), None);
-}
-
-#[test]
 fn secrets_and_config_maps_count_towards_the_shared_limit_even_while_a_run_waits() {
-    // Since generation 16, started runs and waiting runs each have their own 256 MiB.
-    for (generation, status, first_refused) in [
-        (GENERATION, "", 64),
-        (GENERATION, "TaskRunPending", 48),
-        (14, "", 35),
-        (14, "TaskRunPending", 35),
-    ] {
+    // Started runs and waiting runs have separate limits.
+    for (status, first_refused) in [("", 64), ("TaskRunPending", 48)] {
         let mut engine = Engine::new();
         let refused = (1..100).find_map(|number| {
             let run = task_run(json!({"status": status, "taskSpec": script("true")}));
@@ -423,14 +388,14 @@ fn secrets_and_config_maps_count_towards_the_shared_limit_even_while_a_run_waits
                 can_be_released: true,
                 host_limits: Default::default(),
                 materials_size: Some(8 << 20),
-                ..super::origins::with(super::origins::fork(7), with_generation(generation, run))
+                ..super::origins::with(super::origins::fork(7), run)
             });
             engine.apply(Command::Submit { time: Time(1), submission });
             engine.outcome(run_id).map(|outcome| (number, outcome.message))
         });
         let (number, message) = refused.unwrap();
-        assert!(message.contains("common size limit of 256 MiB"), "{status}: {message}");
-        assert_eq!(number, first_refused, "{generation} {status}");
+        assert!(message.contains("common size limit"), "{status}: {message}");
+        assert_eq!(number, first_refused, "{status}");
     }
 }
 
@@ -443,21 +408,15 @@ fn submit(engine: &mut Engine, number: u128, origin: VerifiedOrigin, mut run: Su
 
 #[test]
 fn small_runs_share_a_limit_in_their_namespace_and_in_the_cluster() {
-    // Since generation 16, half of the runs wait, and a full cluster still starts a few runs.
-    assert_accepted_runs(GENERATION, 1060..1100, 30..45);
-    assert_accepted_runs(15, 800..820, 0..10);
-}
-
-/// Submits small runs to five namespaces until each refuses one. The first four fill the cluster.
-#[track_caller]
-fn assert_accepted_runs(generation: u32, with_room: Range<usize>, without_room: Range<usize>) {
+    // Half of the runs wait. Four namespaces fill the cluster, which then still starts a few runs.
+    let (with_room, without_room) = (1060..1100, 30..45);
     let mut engine = Engine::new();
     let mut numbers = 1..;
     let mut count_accepted = |origin: VerifiedOrigin| {
         let is_accepted = |number: &u128| {
             let run = task_run(json!({"taskSpec": script("true")}));
             let run = Submission { materials_size: Some(480 << 10), ..run };
-            let id = submit(&mut engine, *number, origin.clone(), with_generation(generation, run));
+            let id = submit(&mut engine, *number, origin.clone(), run);
             engine.outcome(id).is_none()
         };
         numbers.by_ref().take(2000).take_while(is_accepted).count()
@@ -570,8 +529,6 @@ fn the_cache_lookups_of_a_command_share_the_limit_for_operations() {
     let matrix = json!({"params": [param("n", numbers(8))]});
     let mut run = pipeline(json!({"tasks": [{"name": "t", "matrix": matrix, "taskSpec": spec}]}));
     run.run.metadata_mut().annotations.insert("tenon.dev/cache".into(), "true".into());
-    // The run of an older release replays as before.
-    assert_eq!(Sim::new(with_generation(14, run.clone())).engine.pending_work_of(RUN).len(), 8);
     fails_alone(Sim::new(run), "million operations");
 }
 
@@ -621,48 +578,42 @@ fn a_large_param_does_not_invalidate_the_inputs_of_its_task() {
 
 #[test]
 fn the_output_of_a_step_does_not_repeat_a_long_display_name() {
-    for (generation, expected) in [(GENERATION, 256), (14, 100 << 10)] {
-        let step = json!({"name": "s", "image": "busybox", "displayName": text(100)});
-        let run = pipeline(json!({"tasks": [{"name": "t", "taskSpec": {"steps": [step]}}]}));
-        let mut sim = Sim::new(with_generation(generation, run)).does("t", &[AgentBehavior::Hangs]);
-        sim.settle();
-        let (time, container, attempt) = (sim.now, "s".to_owned(), sim.attempt("t"));
-        let output = Report::Output { time, container, sidecar: false, lines: 1, chunk: vec![0] };
-        sim.report(&attempt, output);
-        let name = sim.events.last().and_then(|event| event.display_name.as_ref());
-        assert_eq!(name.map(String::len), Some(expected));
-    }
+    let step = json!({"name": "s", "image": "busybox", "displayName": text(100)});
+    let run = pipeline(json!({"tasks": [{"name": "t", "taskSpec": {"steps": [step]}}]}));
+    let mut sim = Sim::new(run).does("t", &[AgentBehavior::Hangs]);
+    sim.settle();
+    let (time, container, attempt) = (sim.now, "s".to_owned(), sim.attempt("t"));
+    let output = Report::Output { time, container, sidecar: false, lines: 1, chunk: vec![0] };
+    sim.report(&attempt, output);
+    let name = sim.events.last().and_then(|event| event.display_name.as_ref());
+    assert_eq!(name.map(String::len), Some(256));
 }
 
 #[test]
 fn decisions_about_a_matrix_count_towards_the_size_of_the_run() {
-    for (generation, has_limit) in [(GENERATION, true), (14, false)] {
-        let run = pipeline(json!({"tasks": [{
-            "name": "a",
-            "taskRef": {"apiVersion": "tenon.dev/v1", "kind": "Approval"},
-            "matrix": {"params": [param("message", numbers(200))]},
-        }]}));
-        let mut sim = Sim::new(with_generation(generation, run));
-        for by in numbers(50) {
-            let (time, run, task) = (sim.now, sim.run, "a".to_owned());
-            let decision = Decision { by, roles: vec![], time, approved: true, message: text(4) };
-            sim.apply(Command::Decide { time, run, task, decision });
-        }
-        let reason = sim.engine.outcome(sim.run).map(|outcome| outcome.reason);
-        assert_eq!(reason.as_deref(), has_limit.then_some("LimitExceeded"));
+    let run = pipeline(json!({"tasks": [{
+        "name": "a",
+        "taskRef": {"apiVersion": "tenon.dev/v1", "kind": "Approval"},
+        "matrix": {"params": [param("message", numbers(200))]},
+    }]}));
+    let mut sim = Sim::new(run);
+    for by in numbers(50) {
+        let (time, run, task) = (sim.now, sim.run, "a".to_owned());
+        let decision = Decision { by, roles: vec![], time, approved: true, message: text(4) };
+        sim.apply(Command::Decide { time, run, task, decision });
     }
+    let reason = sim.engine.outcome(sim.run).map(|outcome| outcome.reason);
+    assert_eq!(reason.as_deref(), Some("LimitExceeded"));
 }
 
 #[test]
 fn the_name_of_a_sidecar_has_a_limit() {
-    for (generation, has_limit) in [(GENERATION, true), (14, false)] {
-        let mut spec = script("true");
-        spec["sidecars"] = json!([{"name": text(1), "image": "busybox"}]);
-        let run = task_run(json!({"taskSpec": spec}));
-        let sim = Sim::new(with_generation(generation, run));
-        let outcome = sim.engine.outcome(sim.run);
-        assert_eq!(outcome.is_some_and(|it| it.message.contains("limit of 253 bytes")), has_limit);
-    }
+    let mut spec = script("true");
+    spec["sidecars"] = json!([{"name": text(1), "image": "busybox"}]);
+    let run = task_run(json!({"taskSpec": spec}));
+    let sim = Sim::new(run);
+    let outcome = sim.engine.outcome(sim.run);
+    assert!(outcome.is_some_and(|it| it.message.contains("limit of 253 bytes")));
 }
 
 #[test]

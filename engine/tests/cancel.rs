@@ -7,7 +7,6 @@ use tenon_engine::cancellation::CancelCause;
 use tenon_engine::command::CancelMode;
 use tenon_engine::event::{Kind, Status};
 use tenon_engine::report::{Ending, Outcome, StepEnd};
-use tenon_engine::run_context::GENERATION;
 use tenon_engine::{Command, Report, Work};
 
 /// Starts a run in which the task `slow` hangs and the task `next` waits for it. `report` is a
@@ -287,23 +286,20 @@ fn final_cancellation(sim: &mut Sim) -> Value {
 }
 
 #[test]
-fn the_end_of_a_run_names_its_first_cancellation_unless_older_coordinators_must_agree() {
+fn the_end_of_a_run_names_its_first_cancellation() {
     let by_ann = json!({"cause": "request", "by": "ann", "message": "by a test"});
     for status in ["", "PipelineRunPending"] {
-        for (generation, expected) in [(16, &Value::Null), (GENERATION, &by_ann)] {
-            let spec = json!({"tasks": [task("slow", &[], json!({}))]});
-            let mut run = pipeline_run(json!({"status": status, "pipelineSpec": spec}));
-            run.can_be_released = true;
-            let mut sim =
-                Sim::new(with_generation(generation, run)).does("slow", &[AgentBehavior::Hangs]);
-            sim.settle();
-            sim.cancel(CancelMode::StoppedRunFinally);
-            let (time, run, mode) = (sim.now, sim.run, CancelMode::Cancelled);
-            let (canceller, message) = (CancelCause::Deletion.into(), String::new());
-            sim.apply(Command::Cancel { time, run, mode, canceller, message });
-            assert_eq!(final_cancellation(&mut sim), *expected, "{status} {generation}");
-            assert_eq!(sim.condition().2, "PipelineRun \"pr\" was cancelled");
-        }
+        let spec = json!({"tasks": [task("slow", &[], json!({}))]});
+        let mut run = pipeline_run(json!({"status": status, "pipelineSpec": spec}));
+        run.can_be_released = true;
+        let mut sim = Sim::new(run).does("slow", &[AgentBehavior::Hangs]);
+        sim.settle();
+        sim.cancel(CancelMode::StoppedRunFinally);
+        let (time, run, mode) = (sim.now, sim.run, CancelMode::Cancelled);
+        let (canceller, message) = (CancelCause::Deletion.into(), String::new());
+        sim.apply(Command::Cancel { time, run, mode, canceller, message });
+        assert_eq!(final_cancellation(&mut sim), by_ann, "{status}");
+        assert_eq!(sim.condition().2, "PipelineRun \"pr\" was cancelled");
     }
 }
 

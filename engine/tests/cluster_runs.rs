@@ -11,10 +11,9 @@ use super::delegation::{created, delegated, verdict};
 use super::documents::submissions;
 use super::rerun::{AGAIN, first_run, pipeline_of_six, tasks_of};
 use super::sim::*;
-use tenon_engine::cluster_run::{ConversionError, DelegatedTask};
+use tenon_engine::cluster_run::ConversionError;
 use tenon_engine::command::{CancelMode, RunObject, Submission};
 use tenon_engine::event::{Kind, Status};
-use tenon_engine::report::Outcome;
 use tenon_engine::rerun::{Rerun, RerunError};
 use tenon_engine::{Event, Work};
 
@@ -219,29 +218,6 @@ fn cancelling_a_cluster_run_creates_work_for_its_agent() {
     assert_eq!(cancellations(&sim), [request(CancelMode::Cancelled)]);
     sim.tekton_ends_run(verdict("Cancelled"));
     assert_eq!(sim.engine.outcome(RUN).expect("an end").status, Status::Cancelled);
-    assert_eq!(cancellations(&sim), []);
-}
-
-#[test]
-fn the_engine_predicts_and_cancels_the_tasks_of_a_cluster_run_before_generation_16() {
-    let run = json!({"tasks": [task("a", &[], json!({}))], "finally": [task("f", &[], json!({}))]});
-    let mut sim = Sim::new(with_generation(15, delegated(pipeline(run))))
-        .does("a", &[AgentBehavior::Hangs])
-        .does("f", &[AgentBehavior::Hangs]);
-    sim.settle();
-    assert_eq!(cancellations(&sim), []);
-    let attempt = sim.attempt("a");
-    let found = sim.engine.delegated_task(&attempt).expect("a delegated task");
-    assert_eq!(found, DelegatedTask::Predicted { pipeline_task: "a".to_owned(), row: None });
-    sim.cancel(CancelMode::CancelledRunFinally);
-    let request = |mode| Work::CancelOnCluster { run: RUN, agent: "local".to_owned(), mode };
-    assert_eq!(cancellations(&sim), [request(CancelMode::CancelledRunFinally)]);
-    sim.end(&attempt, Outcome::Stopped);
-    sim.settle();
-    assert_eq!(cancellations(&sim), [request(CancelMode::CancelledRunFinally)]);
-    sim.cancel(CancelMode::Cancelled);
-    assert_eq!(cancellations(&sim), [request(CancelMode::Cancelled)]);
-    sim.finish();
     assert_eq!(cancellations(&sim), []);
 }
 

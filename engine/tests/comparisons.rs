@@ -209,7 +209,7 @@ fn only_attempts_with_candidates_and_snapshots_are_compared() {
     let run = || run_of(vec![build()]);
     assert!(can_compare(&Sim::after_first_build(run())));
     assert!(!can_compare(&Sim::new(run())), "no result");
-    assert!(!can_compare(&Sim::after_first_build(with_generation(17, run()))));
+    assert!(!can_compare(&Sim::after_first_build(with_previous_rules(run()))));
 
     let mut sim = Sim::after_first_build(run());
     sim.push(with_annotation(run(), "tenon.dev/cache-mode", "refresh"));

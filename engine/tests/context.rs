@@ -5,13 +5,13 @@ use tenon_engine::artifacts::SavedArtifact;
 use tenon_engine::event::Kind;
 use tenon_engine::origin::{MAIN_BRANCH_LABEL, Starter, StarterKind};
 use tenon_engine::report::{Outcome, Report};
-use tenon_engine::run_context::{CommitContext, GENERATION};
+use tenon_engine::run_context::CommitContext;
 use tenon_engine::trace_state::continue_trace_with_state;
 use tenon_engine::usage::ResourceUsage;
 use tenon_engine::{AttemptId, Command, Rerun, RunId, Submission, Time, VerifiedOrigin, Work};
 
 use super::origins;
-use super::sim::{RUN, Sim, fails, pipeline, pipeline_run, task, task_run, with_generation};
+use super::sim::{RUN, Sim, fails, pipeline, pipeline_run, task, task_run};
 
 const TRACEPARENT: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
 
@@ -78,21 +78,6 @@ fn events_contain_the_graph_a_stable_name_and_the_trace_state() {
         assert_eq!(event.trace_state.is_some(), event.output.is_none(), "{event:?}");
     }
     assert_eq!(sim.engine.trace_state_of(RUN), Some("vendor=abc"));
-}
-
-#[test]
-fn the_submission_of_an_older_release_gets_none_of_the_new_keys() {
-    let sim = finish(Submission { context: None, ..diamond() });
-    let old_keys = "kind time seq runSeq runId namespace pipeline pipelineRun task taskRun attempt \
-                    placement step status reason message exitCode durationMs taskDurationMs results \
-                    agent traceId spanId parentSpanId";
-    for event in &sim.events {
-        assert_eq!(event.pipeline.as_deref(), Some("build-x7k2q"));
-        for key in serde_json::to_value(event).unwrap().as_object().unwrap().keys() {
-            assert!(old_keys.split(' ').any(|old| old == key), "{key} in {event:?}");
-        }
-    }
-    assert_eq!(of_kind(&sim, "task-skip")[0].get("spanId"), None);
 }
 
 #[test]
@@ -184,9 +169,9 @@ fn secrets_are_masked_in_the_names_of_labels_and_params() {
 }
 
 /// Submits a run with one warning for each message. Returns the warnings in its `run-start` event.
-fn kept_warnings(generation: u32, messages: &[String]) -> Vec<String> {
+fn kept_warnings(messages: &[String]) -> Vec<String> {
     let run = pipeline(json!({"tasks": [task("t", &[], json!({}))]}));
-    let mut submission = with_generation(generation, run);
+    let mut submission = run;
     for message in messages {
         submission.add_warning("ignored/field", message.clone());
     }
@@ -201,19 +186,15 @@ fn kept_warnings(generation: u32, messages: &[String]) -> Vec<String> {
 fn the_start_of_a_run_keeps_each_warning_once_and_masks_it() {
     let messages = ["a secret".to_owned(), "a secret".to_owned(), "secret".repeat(1000)];
     let too_long = "a warning with the code ignored/field is too long to be stored";
-    assert_eq!(kept_warnings(GENERATION, &messages), ["a ***", too_long]);
-    assert_eq!(kept_warnings(16, &messages), [""; 0]);
+    assert_eq!(kept_warnings(&messages), ["a ***", too_long]);
 }
 
 #[test]
 fn the_start_of_a_run_says_that_it_omits_warnings() {
     let messages: Vec<String> = (0..100).map(|number| number.to_string()).collect();
-    assert_eq!(
-        kept_warnings(GENERATION, &messages)[31..],
-        ["31", "this run has more than 32 warnings"]
-    );
+    assert_eq!(kept_warnings(&messages)[31..], ["31", "this run has more than 32 warnings"]);
     let with_duplicate = [&messages[..32], &messages[..1]].concat();
-    assert_eq!(kept_warnings(GENERATION, &with_duplicate), messages[..32]);
+    assert_eq!(kept_warnings(&with_duplicate), messages[..32]);
 }
 
 #[test]

@@ -272,12 +272,10 @@ fn events_are_complete_if_only_the_end_is_reported() {
 /// Checks the JSON of events byte by byte, because old events remain stored.
 #[test]
 fn the_json_of_events_never_changes() {
-    let mut submission = pipeline(json!({"tasks": [
+    let submission = pipeline(json!({"tasks": [
         task("build", &["r"], json!({"matrix": {"params": [{"name": "m", "value": ["x", "y"]}]}})),
         task("skip", &[], json!({"when": [{"input": "a", "operator": "in", "values": ["b"]}]})),
     ]}));
-    // The submissions of older releases must keep producing exactly these bytes.
-    submission.context = None;
     let mut sim = Sim::new(submission)
         .does("build-0", &[AgentBehavior::Succeeds(writes(&[("r", "v")]))])
         .does("build-1", &[fails()]);

@@ -241,14 +241,3 @@ fn an_invalid_value_rejects_the_run() {
         assert!(matches!(sim.engine.objects(RUN)[..], [Object::PipelineRun(_)]));
     }
 }
-
-#[test]
-fn runs_of_older_generations_ignore_the_annotation() {
-    let run = failing_fast(json!({"tasks": [matrix("test", "yes"), plain("lint")]}));
-    let submission = with_generation(16, run);
-    let mut sim = Sim::new(submission).does("lint", &[fails()]).does("test-0", &[Hangs]);
-    sim.settle();
-    assert_eq!(ends(&sim), "lint Failed, test-1 Succeeded, test-2 Succeeded");
-    let stored = sim.engine.export(RUN).unwrap();
-    assert!(!String::from_utf8_lossy(&stored).contains("fail_fast"));
-}

@@ -3,12 +3,11 @@
 use serde_json::json;
 
 use super::origins;
-use super::sim::{pipeline, pipeline_run, task, task_run, with_generation};
+use super::sim::{pipeline, pipeline_run, task, task_run};
 use tenon_engine::command::{CancelMode, RunObject};
 use tenon_engine::event::{Event, Kind, Status};
 use tenon_engine::explain::RunState;
 use tenon_engine::report::{Outcome, Report};
-use tenon_engine::run_context::GENERATION;
 use tenon_engine::{Command, Engine, RunId, Submission, Time, VerifiedOrigin, Work};
 
 /// An engine with a clock and all of its events.
@@ -157,19 +156,17 @@ fn a_group_respects_its_limit_and_priorities() {
 
 #[test]
 fn a_fork_can_only_lower_its_priority() {
-    let priority = |origin, requested, generation| {
+    let priority = |origin, requested| {
         let run = pipeline(json!({"tasks": [task("t", &[], json!({}))]}));
-        let run = with_generation(generation, run);
         let mut story = GroupTest::new();
         story.submit_as(1, &[("priority", requested)], origins::with(origin, run));
         let works = story.engine.pending_work_of(id(1));
         let [Work::Place { requirements, .. }] = &works[..] else { panic!("{works:?}") };
         requirements.priority
     };
-    assert_eq!(priority(origins::fork(7), "100", GENERATION), 50);
-    assert_eq!(priority(origins::fork(7), "10", GENERATION), 10);
-    assert_eq!(priority(origins::pull_request(7), "100", GENERATION), 100);
-    assert_eq!(priority(origins::fork(7), "100", 14), 100);
+    assert_eq!(priority(origins::fork(7), "100"), 50);
+    assert_eq!(priority(origins::fork(7), "10"), 10);
+    assert_eq!(priority(origins::pull_request(7), "100"), 100);
 }
 
 #[test]

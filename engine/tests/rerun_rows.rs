@@ -145,11 +145,3 @@ fn rows_that_a_failure_has_cancelled_run_again() {
     let second = execute(&from_failed(&submission, &first, AGAIN, "a"), "new", &[]);
     assert_eq!(collected(&second, "a-collect"), json!([["0old", "1new", "2new"], "3"]));
 }
-
-#[test]
-fn a_rerun_of_an_older_generation_repeats_all_rows() {
-    let submission = with_generation(16, three_rows(json!({})));
-    let first = execute(&submission, "old", &["test-1"]);
-    let second = execute(&from_failed(&submission, &first, AGAIN, "a"), "new", &[]);
-    assert_eq!(collected(&second, "a-collect"), json!([["0new", "1new", "2new"], "3"]));
-}

@@ -475,15 +475,17 @@ fn the_length_of_a_matrix_is_known_before_and_while_its_task_runs() {
         })),
         task("guarded", &[], json!({"when": is_three})),
     ]}));
-    for (generation, parts) in [(18, "3"), (17, "$(tasks.test.matrix.length)")] {
-        let mut sim = Sim::new(with_generation(generation, run.clone()));
+    for (run, parts) in
+        [(run.clone(), "3"), (with_previous_rules(run), "$(tasks.test.matrix.length)")]
+    {
+        let mut sim = Sim::new(run);
         sim.finish();
         let runs = sim.task_runs();
         for name in ["pr-split", "pr-test-2"] {
             let given = runs[name].spec.params.iter().find(|param| param.name == "parts");
             assert_eq!(given.and_then(|param| param.value.as_str()), Some(parts));
         }
-        assert_eq!(runs.contains_key("pr-guarded"), generation == 18);
+        assert_eq!(runs.contains_key("pr-guarded"), parts == "3");
     }
 }
 

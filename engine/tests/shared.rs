@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::json;
 
 use super::origins;
-use super::sim::{pipeline_run, task_run, with_generation};
+use super::sim::{pipeline_run, task_run, with_previous_rules};
 use tenon_engine::claims::{ClaimUse, Files};
 use tenon_engine::plan::{Agent, Packing, Scheduler, WaitingAttempt};
 use tenon_engine::report::{Ending, Outcome, Report, StepEnd, Transfer, WorkspaceUse};
@@ -50,8 +50,8 @@ impl ClaimTest {
         self.engine.apply(Command::Submit { time: NOW, submission });
     }
 
-    fn submit_with_generation_17(&mut self, run: u128) {
-        let submission = Box::new(with_generation(17, build(run)));
+    fn submit_with_previous_rules(&mut self, run: u128) {
+        let submission = Box::new(with_previous_rules(build(run)));
         self.engine.apply(Command::Submit { time: NOW, submission });
     }
 
@@ -245,7 +245,7 @@ fn a_claim_in_use_cannot_be_removed_and_a_new_one_has_a_new_id() {
 #[test]
 fn a_run_of_generation_17_keeps_the_directory_that_replaces_its_missing_claim() {
     let mut fleet = ClaimTest::default();
-    fleet.submit_with_generation_17(1);
+    fleet.submit_with_previous_rules(1);
     fleet.make();
     fleet.submit(2);
     assert!(fleet.place(1, "x") && fleet.place(2, "y"));
@@ -425,8 +425,7 @@ fn a_claim_is_only_shared_if_all_pipelines_of_the_main_branch_share_it() {
     };
     let mut test = ClaimTest::default();
     test.make();
-    // An older coordinator has accepted this run, so it decides for the whole repository.
-    test.execute(origins::with(origins::main_branch(), with_generation(14, build(1))), "main");
+    test.execute(main(1, "seed", "repositories"), "main");
     test.execute(main(2, "deploy", "repositories"), "main");
     for (run, pipeline, last_writer) in [(3, "seed", "main"), (5, "deploy", "manual")] {
         test.execute(main(run, pipeline, "namespace"), "main");

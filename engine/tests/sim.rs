@@ -6,11 +6,12 @@ use serde_json::{Value, json};
 use tenon_tekton::Object;
 use tenon_tekton::v1::{PipelineRun, PipelineRunStatus, TaskRun};
 
+use tenon_engine::Rules;
 use tenon_engine::cancellation::{CancelCause, Canceller};
 use tenon_engine::command::{CancelMode, RunObject, Submission};
 use tenon_engine::event::{Event, Kind, Status};
 use tenon_engine::report::{Ending, Outcome, Report, StepEnd};
-use tenon_engine::run_context::{GENERATION, RunContext};
+use tenon_engine::run_context::RunContext;
 use tenon_engine::{AttemptId, Command, Engine, RunId, RunOutcome, Time, Work};
 
 use crate::event_schema::assert_matches_schema;
@@ -102,17 +103,15 @@ pub(super) fn submission(run: RunObject) -> Submission {
         resolved: Default::default(),
         to_resolve: false,
         materials_size: None,
-        context: Some(Box::new(RunContext::with_rules(GENERATION))),
+        context: Some(Box::new(RunContext::with_rules(Rules::Current))),
         delegated: false,
         origin: None,
     }
 }
 
-/// Gives a run the rules of an earlier generation, as in a log that an older release has written.
-pub(super) fn with_generation(generation: u32, mut run: Submission) -> Submission {
-    let context = run.context.get_or_insert_default();
-    context.generation = (generation >= 16).then_some(generation);
-    context.has_warm_caches = generation >= 15;
+/// Gives a run the rules of the previous release, as during an upgrade.
+pub(super) fn with_previous_rules(mut run: Submission) -> Submission {
+    run.context.get_or_insert_default().set_rules(Rules::Previous);
     run
 }
 

@@ -12,7 +12,6 @@ use tenon_engine::command::CancelMode;
 use tenon_engine::event::{Event, Kind, Status};
 use tenon_engine::report::{Outcome, Report, StepEnd, Transfer, WorkspaceUse};
 use tenon_engine::rerun::Rerun;
-use tenon_engine::run_context::GENERATION;
 use tenon_engine::task_cache::CacheStatus;
 use tenon_engine::test_summary::TestSummary;
 use tenon_engine::{AttemptId, Command, RunId, Submission, Time, Work};
@@ -502,17 +501,6 @@ fn a_run_can_disable_the_cache_and_old_results_expire() {
 }
 
 #[test]
-fn the_results_of_runs_before_generation_16_are_exported_as_one_list() {
-    let mut sim = Sim::new(with_generation(15, run_of(vec![cached("a", json!({}))])));
-    sim.runs("pr-a", DIGEST, "one");
-    let bytes = sim.engine.export_remembered().expect("something new");
-    assert_eq!(sim.engine.export_remembered(), None);
-    let mut other = tenon_engine::Engine::new();
-    other.import_remembered(&bytes).expect("what was exported");
-    assert!(other.cached_results().eq(sim.engine.cached_results()));
-}
-
-#[test]
 fn a_task_that_cannot_be_cached_causes_a_warning() {
     let text = r#"
 apiVersion: tekton.dev/v1
@@ -561,40 +549,36 @@ fn an_ignored_param_cannot_disguise_a_task_as_another_one() {
 }
 
 #[test]
-fn agents_compare_fingerprints_once_all_coordinators_know_them() {
-    for (generation, compared, shown) in
-        [(16, "sha256:1", None), (GENERATION, "content:1", Some("sha256:1"))]
-    {
-        let submit = || {
-            let mut task = cached("a", json!({}));
-            task["taskSpec"]["steps"][0]["image"] = json!("tool");
-            with_generation(generation, run_of(vec![task]))
-        };
-        let mut sim = Sim::with_export(submit());
-        let attempt = sim.begins_on("pr-a", "a");
-        let end = StepEnd {
-            step: "s".to_owned(),
-            image_id: "sha256:1".to_owned(),
-            image_fingerprint: "content:1".to_owned(),
-            task_results: writes(&[("r", "one")]),
-            ..StepEnd::default()
-        };
-        sim.step_ended(&attempt, end);
-        sim.end(&attempt, Outcome::Ran);
-        let event = sim.events.iter().find(|event| event.kind == Kind::StepEnd).unwrap();
-        assert_eq!(event.image_id.as_deref(), shown);
+fn agents_compare_fingerprints() {
+    let submit = || {
+        let mut task = cached("a", json!({}));
+        task["taskSpec"]["steps"][0]["image"] = json!("tool");
+        run_of(vec![task])
+    };
+    let mut sim = Sim::with_export(submit());
+    let attempt = sim.begins_on("pr-a", "a");
+    let end = StepEnd {
+        step: "s".to_owned(),
+        image_id: "sha256:1".to_owned(),
+        image_fingerprint: "content:1".to_owned(),
+        task_results: writes(&[("r", "one")]),
+        ..StepEnd::default()
+    };
+    sim.step_ended(&attempt, end);
+    sim.end(&attempt, Outcome::Ran);
+    let event = sim.events.iter().find(|event| event.kind == Kind::StepEnd).unwrap();
+    assert_eq!(event.image_id.as_deref(), Some("sha256:1"));
 
-        sim.next(number(8), "next", submit());
-        let attempt = sim.begins_on("next-a", "b");
-        assert_eq!(sim.engine.cached_images(&attempt), Some(map(&[("tool", compared)])));
-    }
+    sim.next(number(8), "next", submit());
+    let attempt = sim.begins_on("next-a", "b");
+    assert_eq!(sim.engine.cached_images(&attempt), Some(map(&[("tool", "content:1")])));
 }
 
 #[test]
 fn a_cached_result_restores_its_artifacts_and_test_results() {
     let run = |artifact: &str| {
         let build = annotated(cached("a", json!({})), "tenon.dev/artifacts", artifact);
-        with_generation(GENERATION, run_of(vec![annotated(build, "tenon.dev/test-reports", "r")]))
+        run_of(vec![annotated(build, "tenon.dev/test-reports", "r")])
     };
     let mut sim = Sim::with_export(run("app"));
     let (first, time) = (sim.begins_on("pr-a", "a"), sim.now);

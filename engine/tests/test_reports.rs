@@ -84,9 +84,3 @@ fn a_failed_step_remains_the_cause_of_the_failure() {
     let (status, message) = run_task(own_reports(), Ending::Error, missing());
     assert!(status == Status::Failed && !message.contains("tests/incomplete"), "{message}");
 }
-
-#[test]
-fn runs_of_earlier_generations_ignore_missing_results() {
-    let run = with_generation(15, own_reports());
-    assert_eq!(run_task(run, Ending::Completed, missing()).0, Status::Succeeded);
-}

@@ -11,7 +11,6 @@ use tenon_engine::claims::Files;
 use tenon_engine::directory_cache::{DirectoryCacheStatus, DirectoryCacheUse};
 use tenon_engine::event::{Event, Kind, Status};
 use tenon_engine::report::{Ending, Outcome, Report, StepEnd, Transfer, WorkspaceUse};
-use tenon_engine::run_context::GENERATION;
 use tenon_engine::task_cache::{CacheMode, CacheStatus, CacheUse, InputsUse, Snapshot, TaskLimits};
 use tenon_engine::{AttemptId, Command, RunId, Submission, VerifiedOrigin, Work};
 
@@ -488,29 +487,6 @@ fn the_end_of_a_task_shows_its_cached_directories_or_an_invalid_list() {
     );
 }
 
-#[test]
-fn the_annotations_have_no_effect_in_the_submission_of_an_older_release() {
-    let older =
-        |annotations: Value| with_generation(14, run_of(vec![annotated("build", annotations)]));
-    for cache in ["true", "false"] {
-        let plain = older(json!({"tenon.dev/cache": cache}));
-        let listing = older(json!({"tenon.dev/cache": cache, INPUTS: "src", CACHE_PATHS: "/"}));
-        let events = end_with_directories(listing).events;
-        assert_eq!(events, end_with_directories(plain).events);
-        let text = json!(events).to_string();
-        assert!(!text.contains("miss") && !text.contains("directoryCaches"), "{text}");
-    }
-
-    let mut sim =
-        Sim::new(older(json!({"tenon.dev/cache": "true", INPUTS: "a", CACHE_PATHS: "b"})));
-    let attempt = sim.start_next();
-    assert_eq!(sim.engine.inputs_request(&attempt), None);
-    assert_eq!(sim.engine.directory_cache_plan(&attempt), None);
-    sim.run_step(&attempt, "one", None);
-    let stored = json!(sim.engine.cached_results().next().unwrap());
-    assert!(["inputs", "durationMs", "traits"].iter().all(|key| stored.get(key).is_none()));
-}
-
 /// Returns the key of a task's build caches. The value that is named `changed` differs from its
 /// default.
 fn build_key_after_change(changed: &str) -> String {
@@ -555,18 +531,16 @@ fn the_key_of_build_caches_changes_with_the_task_but_not_with_the_run() {
 }
 
 #[test]
-fn a_path_in_both_lists_is_a_build_cache_from_generation_16_on() {
+fn a_path_in_both_lists_is_a_build_cache() {
     let annotations = json!({CACHE_PATHS: "/a, /b", BUILD_CACHE_PATHS: "/a/out, /b"});
-    for (generation, expected) in [
-        (15, json!([["/a", "/b"], null])),
-        (GENERATION, json!([["/a", "/a/out", "/b"], ["/a/out", "/b"]])),
-    ] {
-        let run = run_of(vec![annotated("build", annotations.clone())]);
-        let mut sim = Sim::new(with_generation(generation, run));
-        let attempt = sim.start_next();
-        let plan = sim.engine.directory_cache_plan(&attempt).unwrap();
-        assert_eq!(json!([plan.paths, plan.build.map(|build| &build.paths)]), expected);
-    }
+    let run = run_of(vec![annotated("build", annotations)]);
+    let mut sim = Sim::new(run);
+    let attempt = sim.start_next();
+    let plan = sim.engine.directory_cache_plan(&attempt).unwrap();
+    assert_eq!(
+        json!([plan.paths, plan.build.map(|build| &build.paths)]),
+        json!([["/a", "/a/out", "/b"], ["/a/out", "/b"]])
+    );
 }
 
 #[test]
@@ -591,24 +565,21 @@ fn a_result_that_needed_no_test_report_does_not_satisfy_a_task_that_needs_one() 
 }
 
 #[test]
-fn an_ignored_failure_of_a_step_prevents_caching_from_generation_16_on() {
-    for (generation, expected) in [(15, CacheStatus::Stored), (GENERATION, CacheStatus::NotCached)]
-    {
-        let mut build = annotated("build", json!({"tenon.dev/cache": "true"}));
-        build["taskSpec"]["steps"][0]["onError"] = json!("continue");
-        let mut sim = Sim::new(with_generation(generation, run_of(vec![build])));
-        let attempt = sim.start_next();
-        let end = StepEnd {
-            step: "s".to_owned(),
-            image_id: "sha256:1".to_owned(),
-            exit_code: 137,
-            ending: Ending::Continued,
-            ..StepEnd::default()
-        };
-        sim.step_ended(&attempt, end);
-        sim.end_with_inputs(&attempt, Outcome::Ran, None);
-        assert_eq!(sim.cache_use().status, expected);
-    }
+fn an_ignored_failure_of_a_step_prevents_caching() {
+    let mut build = annotated("build", json!({"tenon.dev/cache": "true"}));
+    build["taskSpec"]["steps"][0]["onError"] = json!("continue");
+    let mut sim = Sim::new(run_of(vec![build]));
+    let attempt = sim.start_next();
+    let end = StepEnd {
+        step: "s".to_owned(),
+        image_id: "sha256:1".to_owned(),
+        exit_code: 137,
+        ending: Ending::Continued,
+        ..StepEnd::default()
+    };
+    sim.step_ended(&attempt, end);
+    sim.end_with_inputs(&attempt, Outcome::Ran, None);
+    assert_eq!(sim.cache_use().status, CacheStatus::NotCached);
 }
 
 /// Ends an attempt whose step has this exit code, and whose artifact or workspace has a problem.
@@ -635,17 +606,16 @@ fn end_with_problems(sim: &mut Sim, exit_code: i32, [artifact, workspace]: [Opti
 }
 
 #[test]
-fn a_task_with_unsaved_files_fails_from_generation_16_on() {
+fn a_task_with_unsaved_files_fails() {
     let full = Some("the store is full");
-    for (generation, exit_code, problems, reason) in [
-        (GENERATION, 0, [full, None], "ArtifactNotSaved"),
-        (GENERATION, 0, [None, full], "WorkspaceNotSaved"),
-        (GENERATION, 0, [Some("no file matches dist"), None], "Succeeded"),
-        (GENERATION, 1, [full, full], "StepFailed"),
-        (15, 0, [full, None], "Succeeded"),
+    for (exit_code, problems, reason) in [
+        (0, [full, None], "ArtifactNotSaved"),
+        (0, [None, full], "WorkspaceNotSaved"),
+        (0, [Some("no file matches dist"), None], "Succeeded"),
+        (1, [full, full], "StepFailed"),
     ] {
         let run = run_of(vec![annotated("build", json!({"tenon.dev/cache": "true"}))]);
-        let mut sim = Sim::with_export(with_generation(generation, run));
+        let mut sim = Sim::with_export(run);
         end_with_problems(&mut sim, exit_code, problems);
         let end = sim.task_end();
         assert_eq!(end.reason.as_deref(), Some(reason), "{problems:?}");
@@ -660,20 +630,19 @@ fn a_task_with_unsaved_files_fails_from_generation_16_on() {
 }
 
 #[test]
-fn an_outage_of_the_store_is_no_failure_from_generation_17_on() {
+fn an_outage_of_the_store_is_no_failure() {
     let outage = Some("cannot store a pack: connection refused [blobs/remote]");
     let too_large = Some("the snapshot exceeds a limit [blobs/too-large]");
-    for (generation, exit_code, problems, status) in [
-        (GENERATION, 0, [outage, None], Status::InfraFailed),
-        (GENERATION, 0, [None, outage], Status::InfraFailed),
-        (GENERATION, 0, [None, too_large], Status::Failed),
-        (GENERATION, 1, [outage, outage], Status::Failed),
-        (16, 0, [None, outage], Status::Failed),
+    for (exit_code, problems, status) in [
+        (0, [outage, None], Status::InfraFailed),
+        (0, [None, outage], Status::InfraFailed),
+        (0, [None, too_large], Status::Failed),
+        (1, [outage, outage], Status::Failed),
     ] {
         let run = run_of(vec![annotated("build", json!({}))]);
-        let mut sim = Sim::with_export(with_generation(generation, run));
+        let mut sim = Sim::with_export(run);
         end_with_problems(&mut sim, exit_code, problems);
-        assert_eq!(sim.task_end().status, Some(status), "{generation}, {problems:?}");
+        assert_eq!(sim.task_end().status, Some(status), "{problems:?}");
     }
 }
 
@@ -699,15 +668,13 @@ fn a_checkout_without_its_git_server_is_no_failure() {
 
 #[test]
 fn unsaved_files_use_up_a_retry() {
-    for generation in [16, GENERATION] {
-        let mut build = annotated("build", json!({}));
-        build["retries"] = json!(1);
-        let mut sim = Sim::with_export(with_generation(generation, run_of(vec![build])));
-        end_with_problems(&mut sim, 0, [Some("the store is full [blobs/io]"), None]);
-        end_with_problems(&mut sim, 0, [None, None]);
-        let end = sim.task_end();
-        assert_eq!((end.reason.as_deref(), end.attempt), (Some("Succeeded"), Some(2)));
-    }
+    let mut build = annotated("build", json!({}));
+    build["retries"] = json!(1);
+    let mut sim = Sim::with_export(run_of(vec![build]));
+    end_with_problems(&mut sim, 0, [Some("the store is full [blobs/io]"), None]);
+    end_with_problems(&mut sim, 0, [None, None]);
+    let end = sim.task_end();
+    assert_eq!((end.reason.as_deref(), end.attempt), (Some("Succeeded"), Some(2)));
 }
 
 #[test]

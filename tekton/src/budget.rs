@@ -21,8 +21,6 @@ use crate::v1::PipelineRunSpec;
 
 /// Maximum size of an expanded run with all its TaskRuns, Pods and retries, in bytes.
 pub const MAX_SIZE: usize = 64 << 20;
-/// Maximum total size of the large active runs that share a limit, in bytes.
-pub const MAX_SHARED_SIZE: usize = 256 << 20;
 /// Maximum total size of all active runs with similar origins in a namespace, in bytes.
 pub const MAX_NAMESPACE_SIZE: usize = 512 << 20;
 /// Like [`MAX_NAMESPACE_SIZE`], for all namespaces.
@@ -51,12 +49,10 @@ pub enum Exceeded {
         MAX_OPERATIONS / 1_000_000
     )]
     Operations,
-    /// See [`MAX_SHARED_SIZE`], [`MAX_NAMESPACE_SIZE`] and [`MAX_CLUSTER_SIZE`].
+    /// See [`MAX_NAMESPACE_SIZE`] and [`MAX_CLUSTER_SIZE`].
     #[error(
-        "the active runs exceed their common size limit of {} MiB for large runs in a namespace, \
-         {} MiB for all of its runs, or {} MiB for the cluster: start fewer runs at once, or pass \
-         large values in a workspace",
-        MAX_SHARED_SIZE >> 20,
+        "the active runs exceed their common size limit of {} MiB for a namespace, or {} MiB for the \
+         cluster: start fewer runs at once, or pass large values in a workspace",
         MAX_NAMESPACE_SIZE >> 20,
         MAX_CLUSTER_SIZE >> 20
     )]
@@ -100,7 +96,7 @@ impl Budget {
         Budget::default()
     }
 
-    /// Creates an unused budget for a run that shares [`MAX_SHARED_SIZE`] with other runs, which leave
+    /// Creates an unused budget for a run that shares [`MAX_NAMESPACE_SIZE`] with other runs, which leave
     /// it `ceiling` bytes.
     pub fn with_ceiling(ceiling: Option<usize>) -> Budget {
         Budget { ceiling, ..Budget::default() }

@@ -3,7 +3,6 @@
 //! Variables in the expressions must already be replaced.
 
 use tenon_expression as cel;
-pub use tenon_expression::PatternSyntax;
 
 use crate::budget::{Budget, Exceeded};
 use crate::v1::WhenExpression;
@@ -15,7 +14,6 @@ const OPERATIONS_PER_COST: usize = 64;
 /// invalid CEL expression is always an error, even if another expression is false.
 pub fn evaluate(
     expressions: &[WhenExpression],
-    syntax: PatternSyntax,
     budget: &Budget,
 ) -> Result<Result<bool, cel::Error>, Exceeded> {
     budget.check()?;
@@ -25,7 +23,7 @@ pub fn evaluate(
             // Validation only accepts the operators `in` and `notin`, so any other operator here is
             // `notin`.
             "" => when.values.contains(&when.input) == (when.operator == "in"),
-            expression => match evaluate_cel(expression, syntax, budget)? {
+            expression => match evaluate_cel(expression, budget)? {
                 Ok(is_true) => is_true,
                 Err(error) => return Ok(Err(error)),
             },
@@ -37,11 +35,10 @@ pub fn evaluate(
 /// Evaluates one CEL expression, and charges its cost.
 pub(crate) fn evaluate_cel(
     expression: &str,
-    syntax: PatternSyntax,
     budget: &Budget,
 ) -> Result<Result<bool, cel::Error>, Exceeded> {
     budget.charge_operations(expression.len())?;
-    let (result, cost) = cel::is_true_with_cost(expression, syntax);
+    let (result, cost) = cel::is_true_with_cost(expression);
     budget.charge_operations(cost.saturating_mul(OPERATIONS_PER_COST))?;
     Ok(result)
 }
@@ -74,19 +71,12 @@ mod tests {
             (vec![cel("'a' == 'a'"), when("a", "in", &["a"])], true),
             (vec![cel("'a' == 'b'"), when("a", "in", &["a"])], false),
         ] {
-            assert_eq!(
-                evaluate(&expressions, PatternSyntax::Go, &Budget::new()),
-                Ok(Ok(allowed)),
-                "{expressions:?}"
-            );
+            assert_eq!(evaluate(&expressions, &Budget::new()), Ok(Ok(allowed)), "{expressions:?}");
         }
     }
 
     #[test]
     fn invalid_expressions_are_errors_even_if_another_is_false() {
-        assert!(matches!(
-            evaluate(&[cel("false"), cel("1")], PatternSyntax::Go, &Budget::new()),
-            Ok(Err(_))
-        ));
+        assert!(matches!(evaluate(&[cel("false"), cel("1")], &Budget::new()), Ok(Err(_))));
     }
 }

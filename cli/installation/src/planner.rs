@@ -10,7 +10,6 @@ use tenon_input::feature_flags::{Settings, all_settings};
 use tenon_intake::{
     Error, FetchedReferencesByKey, RequestOrigin, RunRequest, RunSeed, flags, prepare_with,
 };
-use tenon_replica::command::GENERATION;
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::load::{Severity, Source};
 use tenon_tekton::pipelinerun::TENON_API_VERSION;
@@ -193,7 +192,7 @@ impl<'a> Planner<'a> {
         own_claims.append(&mut submission.defined_claims());
         let mut visit =
             |task: TaskPreview<'_>| self.add_task(&mut plan, &task, &stored, &own_claims);
-        if let Err(outcome) = preview(submission, GENERATION, &mut visit) {
+        if let Err(outcome) = preview(submission, &mut visit) {
             let is_missing = MISSING_REASONS.contains(&outcome.reason.as_str());
             let kind = if is_missing { ProblemKind::Unchecked } else { ProblemKind::Refused };
             plan.add_problem(kind, format!("{}: {}", outcome.reason, outcome.message), None);

@@ -10,7 +10,6 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -208,9 +207,6 @@ impl LocalCoordinator {
         let inboxes = Inboxes::default();
         let users = inboxes.users.clone();
         let standing = Arc::<CoordinatorStatus>::default();
-        // The only member has all data.
-        standing.all_know.store(true, Ordering::Relaxed);
-        standing.all_support_artifacts.store(true, Ordering::Relaxed);
         let running = RunningThreads::start(
             core,
             log,
@@ -399,8 +395,7 @@ impl RunSubmitter {
         let claims = self.claims.iter().filter_map(|key| key.strip_prefix(&prefix));
         prepared.submission.origin = Some(Box::new(origin));
         let context = prepared.submission.context.get_or_insert_default();
-        context.has_warm_caches = true;
-        context.generation = Some(tenon_replica::command::GENERATION);
+        context.set_rules(tenon_engine::Rules::Current);
         context.is_local = true;
         context.local_claims = claims.map(str::to_owned).collect();
         context.project.clone_from(&self.project);

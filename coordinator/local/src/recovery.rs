@@ -68,7 +68,6 @@ fn end_runs(dir: &LocalDir, store: &Store) -> Result<Vec<RunId>> {
     raft.max_entry_bytes = local::MAX_ENTRY_BYTES;
     let configuration = replica.meta().configuration.clone();
     let mut core = Core::new(raft, view, replica.meta().applied, configuration.into())?;
-    let mut effects = ApplyEffects::default();
     for _ in 0..MAX_ELECTION_TICKS {
         while let Some(ready) = core.ready()? {
             if let Some(write) = ready.write {
@@ -77,7 +76,7 @@ fn end_runs(dir: &LocalDir, store: &Store) -> Result<Vec<RunId>> {
             }
             for committed in ready.committed {
                 if let CommittedEntry::Entry { index, term, data } = to_apply(committed) {
-                    replica.apply(index, term, &data, &mut effects)?;
+                    replica.apply_from_any_release(Position { index, term }, &data)?;
                     core.applied(index);
                 }
             }
@@ -96,7 +95,7 @@ fn end_runs(dir: &LocalDir, store: &Store) -> Result<Vec<RunId>> {
         .map(|command| entry::encode_proposal(id, &command))
         .collect();
     let entry = entry::join(ends.iter().map(Vec::as_slice));
-    replica.apply(number, replica.meta().term, &entry, &mut effects)?;
+    replica.apply(number, replica.meta().term, &entry, &mut ApplyEffects::default())?;
     replica.publish()?;
     match replica.recorder() {
         Recorder::Directories(runs) => Ok(runs.written().to_vec()),

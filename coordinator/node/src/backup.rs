@@ -65,7 +65,7 @@ pub fn recover(dir: &Path) -> Result<String> {
         )));
     };
     let mut replica = open_replica(dir)?;
-    super::log_recovery::apply_complete_log(&disk, &dir.join("log"), &identity, &mut replica)?;
+    super::log_recovery::apply_complete_log(&disk, dir, &identity, &mut replica)?;
     let cluster = new_cluster_id(&*disk);
     let me = replica.meta().members.get(&identity.node).cloned();
     let me = me.unwrap_or(Member { name: identity.name.clone(), url: String::new() });

@@ -4,9 +4,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tenon_consensus::Role;
-use tenon_engine::Time;
+use tenon_engine::{GENERATION, Time};
 use tenon_proto::control::v1::{ClusterStatus, Member};
-use tenon_replica::command::GENERATION;
 use tenon_replica::entry;
 use tenon_replica::metrics::Gauges;
 

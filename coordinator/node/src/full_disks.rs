@@ -12,7 +12,7 @@ use tenon_consensus::{Role, Status};
 use tenon_engine::Time;
 use tenon_fault::{Fault, Result};
 use tenon_replica::command::{Command, ReportDisk};
-use tenon_replica::coordinator::{Request, RequestError};
+use tenon_replica::coordinator::Request;
 use tenon_replica::replica::Configuration;
 use tenon_replica::threads::apply_thread::ApplyInput;
 use tenon_replica::threads::raft_thread::RaftInput;
@@ -45,8 +45,6 @@ const MIN_CLOSED_SEGMENT_BYTES: u64 = 256 << 10;
 /// The state that is kept between two checks of the disks.
 #[derive(Default)]
 pub(crate) struct DiskWatch {
-    /// Whether a member runs an older release that does not support reports about disks.
-    has_old_member: bool,
     /// The time when the leadership was last transferred because of a full disk.
     handed_over: Option<Instant>,
     /// On the leader, the time of the last response from each voter.
@@ -82,7 +80,6 @@ async fn report_own_disk(node: &Weak<Shared>) {
             let time = now();
             let report = Command::from(ReportDisk { time, node, is_nearly_full });
             let result = handle.request(report.into(), time.plus_millis(REPORT_TIMEOUT_MS)).await;
-            handle.disk_watch().has_old_member = matches!(result, Err(RequestError::OldMember(_)));
             if result.is_err() {
                 pause = REPEAT_INTERVAL;
             }
@@ -217,10 +214,7 @@ impl DiskWatch {
         if is_nearly_full {
             full.insert(member.identity.node);
         }
-        // Nodes of the previous release do not report their disks. In this case, only this node's
-        // disk counts.
-        self.has_old_member && is_nearly_full
-            || !self.has_room(&member.standing.raft(), &full, configuration)
+        !self.has_room(&member.standing.raft(), &full, configuration)
     }
 
     /// Returns whether a majority of the voters has disk space for new runs.

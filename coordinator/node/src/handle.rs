@@ -81,11 +81,6 @@ impl Handle {
         if member.standing.is_alone() {
             return Err(RequestError::NoQuorum);
         }
-        let generation = match &request {
-            Request::Apply(command) => command.generation(),
-            Request::Read => 0,
-        };
-        self.check_generation(&member, generation).await?;
         let needs_space = matches!(&request, Request::Apply(command) if command.needs_disk_space());
         if needs_space && self.must_refuse_data(&member, deadline).await {
             return Ok(Reply::DisksFull);

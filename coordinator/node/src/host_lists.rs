@@ -9,11 +9,10 @@ use serde::{Deserialize, Serialize};
 use tenon_engine::VerifiedOrigin;
 use tenon_fault::{Fault, Result, codes};
 use tenon_intake::{PreparedRun, RunMaterials};
-use tenon_replica::command::HOST_LISTS;
 use tenon_replica::replica::{ObjectKey, StoredObject};
 use tenon_service::blocking;
 use tenon_service::object_keys::secret_key;
-use tenon_tekton::hosts::{HostLimit, HostLimits, HostList, ListSource};
+use tenon_tekton::hosts::{HostLimit, HostList, ListSource};
 
 use crate::Handle;
 use crate::external_keys::{ExternalKeys, keys_of_secret};
@@ -95,25 +94,8 @@ fn find_external_secrets(materials: &RunMaterials) -> Vec<(String, ExternalKeys)
     all.filter(|(_, keys)| !keys.is_empty()).collect()
 }
 
-fn old_member_error() -> Fault {
-    let message = "lists of hosts need the current release on all coordinators, but one is older or \
-                   has not responded yet";
-    Fault::new(codes::CONFLICT_OLD_MEMBER, message)
-        .hint("upgrade and start all coordinators, then repeat the request")
-}
-
 impl Handle {
-    /// Fails if a coordinator could accept runs without their lists.
-    pub async fn check_host_lists_are_supported(&self) -> Result<()> {
-        let member = self.require_member()?;
-        if self.generation_of_new_runs(&member).await < HOST_LISTS {
-            return Err(old_member_error());
-        }
-        Ok(())
-    }
-
-    /// Adds the current lists of the operators to a new run. Fails if the cluster cannot enforce all
-    /// lists of the run.
+    /// Adds the current lists of the operators to a new run.  Fails if its backend cannot enforce them.
     pub(crate) async fn add_host_lists(
         &self,
         run: &mut PreparedRun,
@@ -124,13 +106,6 @@ impl Handle {
         let read = move || handle.read_all_lists(&targets, &external, &origin);
         let submission = &mut run.submission;
         submission.host_limits.add_lists(blocking(read).await?);
-        if submission.generation() < Some(HOST_LISTS) {
-            if submission.limits_hosts() {
-                return Err(old_member_error());
-            }
-            // An older coordinator would store the run without this field.
-            submission.host_limits = HostLimits::default();
-        }
         if let Some(list) = submission.host_limits.lists.first().filter(|_| submission.delegated) {
             let message = format!("a Kubernetes cluster cannot enforce {}", list.source);
             return Err(Fault::new(codes::INVALID_FOR_CLUSTER, message)

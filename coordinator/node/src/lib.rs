@@ -21,7 +21,6 @@ pub mod chunks;
 mod claims;
 mod cluster_change;
 mod cluster_status;
-mod command_support;
 mod disk;
 mod event_delivery;
 mod executors;
@@ -63,6 +62,7 @@ mod start_pauses;
 mod trace_export;
 mod transport;
 mod trust;
+mod upgrade;
 mod verification_policies;
 mod workspaces;
 

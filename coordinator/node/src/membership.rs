@@ -285,7 +285,6 @@ impl Handle {
             )
             .hint("start the other members first, or use --force"));
         }
-        // This precedes the transfer, because a new leader with an older release would not wait.
         if !force && voters.contains(&id) {
             self.wait_for_copies(&mut pending_removal, id, voters, deadline).await?;
         }

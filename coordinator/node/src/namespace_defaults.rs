@@ -12,7 +12,6 @@ use tenon_engine::{RunObject, SEPARATE_WORKSPACES, Submission};
 use tenon_fault::Result;
 use tenon_intake::only_exchanges_files;
 use tenon_replica::Coordinator;
-use tenon_replica::command::CLAIM_COPIES;
 use tenon_replica::history::namespace_of;
 use tenon_replica::replica::ObjectKey;
 use tenon_service::blocking;
@@ -73,11 +72,7 @@ fn find_values(namespace: &Value) -> impl Iterator<Item = &str> {
 /// Returns whether a run can use separate workspaces, and leaves the choice to its namespace.
 fn accepts_separate_workspaces(submission: &Submission) -> bool {
     let RunObject::PipelineRun(run) = &submission.run else { return false };
-    if submission.delegated
-        || submission.rerun.is_some()
-        || submission.generation() < Some(CLAIM_COPIES)
-        || waits_for_pipeline(submission)
-    {
+    if submission.delegated || submission.rerun.is_some() || waits_for_pipeline(submission) {
         return false;
     }
     let sources = [Some(&run.metadata), find_pipeline(submission)];

@@ -50,8 +50,8 @@ use tokio_stream::Stream;
 use crate::audit::Audit;
 use crate::services::parser_jobs;
 use crate::{
-    NodeOptions, blobs, command_support, disk, full_disks, pools, quotas, references, retention,
-    transport,
+    NodeOptions, blobs, disk, full_disks, log_recovery, pools, quotas, references, retention,
+    transport, upgrade,
 };
 
 use crate::archive::EventArchive;
@@ -160,9 +160,8 @@ pub struct MemberNode {
     pub trust: TrustView,
     /// The latest status of the node's threads, which can be read without waiting for them.
     pub standing: Arc<CoordinatorStatus>,
-    /// The newest command set version (generation) that each other member supports, according to
-    /// its last response.
-    pub(crate) generations: Mutex<BTreeMap<u64, u32>>,
+    /// Whether the cluster is known to use the rules of this release.
+    pub(crate) is_upgraded: AtomicBool,
     /// The other members that did not respond to the last request for their generation.
     pub(crate) unreachable: Mutex<std::collections::BTreeSet<u64>>,
     /// A lock that prevents records of the event log from being deleted while a backup copies them.
@@ -273,8 +272,6 @@ impl Shared {
         if identity.first && replica.meta().applied == 0 {
             replica.bootstrap(&identity.cluster, identity.node, me.clone())?;
         }
-        let meta = replica.meta();
-        let conf_state = ConfState::from(meta.configuration.clone());
         let log_dir = dir.join("log");
         let log_options = LogOptions {
             segment_bytes: self.data_disk.log_file_bytes(options.log_segment_bytes),
@@ -282,8 +279,9 @@ impl Shared {
             ..log_options(disk.clone())
         };
         let (mut log, view, _) = LogWriter::open(&log_dir, log_options)?;
-        let position = tenon_consensus::Position { index: meta.applied, term: meta.term };
-        log.repair(position)?;
+        log_recovery::prepare_start(&mut log, dir, identity.node, &mut replica)?;
+        let meta = replica.meta();
+        let conf_state = ConfState::from(meta.configuration.clone());
         let mut raft = tenon_consensus::Options::new(identity.node);
         raft.election_ticks = options.election_ticks.clone();
         raft.seed = create_unique_number();
@@ -429,7 +427,7 @@ impl Shared {
             trust,
             ended: running.ended.clone(),
             standing,
-            generations: Mutex::default(),
+            is_upgraded: AtomicBool::new(false),
             unreachable: Mutex::default(),
             copying: Arc::default(),
             compactor: Mutex::default(),
@@ -446,7 +444,7 @@ impl Shared {
         self.runtime.spawn(blobs::watch_store(Arc::downgrade(self)));
         self.runtime.spawn(blobs::serve_merges(Arc::downgrade(self)));
         self.runtime.spawn(retention::delete_old_runs(Arc::downgrade(self)));
-        self.runtime.spawn(command_support::watch_members(Arc::downgrade(self)));
+        self.runtime.spawn(upgrade::watch_members(Arc::downgrade(self)));
         self.runtime.spawn(pools::maintain_pools(Arc::downgrade(self)));
         self.runtime.spawn(disk::measure(Arc::downgrade(self)));
         self.runtime.spawn(full_disks::watch(Arc::downgrade(self)));

@@ -12,7 +12,7 @@ use tenon_consensus::Role;
 use tenon_engine::RunId;
 use tenon_fault::{Fault, Result};
 use tenon_proto::control::v1::Run;
-use tenon_replica::command::{Command, Forget, GENERATION};
+use tenon_replica::command::{Command, Forget};
 use tenon_replica::coordinator::KEEP_CLAIMS_MS;
 use tenon_replica::retention::rules::{RetentionSettings, Rule};
 use tenon_replica::retention::skipped::AgeClock;
@@ -86,12 +86,6 @@ impl Handle {
         segments.retain(|segment| segment.records.start < forgotten_to);
         if segments.is_empty() {
             return Ok(true);
-        }
-        // An earlier release can stop if it gets tombstones in a Raft snapshot that it does not
-        // install. Only a lack of space justifies this risk.
-        let is_urgent = member.standing.storage.disk().is_scarce();
-        if !is_urgent && self.poll_oldest_generation(member).await < GENERATION {
-            return Ok(false);
         }
         let (mut freed, mut result) = (0, Ok(true));
         for segment in segments {

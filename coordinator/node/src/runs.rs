@@ -6,18 +6,17 @@ pub(crate) mod written_credentials;
 
 use std::collections::BTreeMap;
 
+use crate::upgrade::old_member_error;
 use serde_json::Value;
 use tenon_common::rerun::{tasks_with_secret_results, tasks_with_workspaces};
 use tenon_engine::explain::Explanation;
 use tenon_engine::rerun::{Rerun, RerunError};
 use tenon_engine::task_cache::recipe::{MODE, OFF, REFRESH};
-use tenon_engine::{RunId, Submission, VerifiedOrigin};
+use tenon_engine::{Rules, RunId, Submission, VerifiedOrigin};
 use tenon_fault::{Fault, Result, codes};
 use tenon_intake::{PreparedRun, RequestOrigin, RunSeed};
 use tenon_proto::control::v1::ExplainRunResponse;
-use tenon_replica::command::{
-    Command, Forget, IdempotencyKey, REQUIRED_OBJECTS, Submit, SubmitNumbered,
-};
+use tenon_replica::command::{Command, Forget, IdempotencyKey, Submit, SubmitNumbered};
 use tenon_replica::coordinator::KEEP_CLAIMS_MS;
 use tenon_replica::history;
 use tenon_replica::replica::{Reply, RunRecord};
@@ -113,11 +112,17 @@ impl Handle {
         check_placeholders_are_valid(&prepared, &values)?;
         self.check_secret_size(&prepared.materials).await?;
         let member = self.require_member()?;
+        let rules = self.rules_of_new_runs(deadline).await?;
+        if rules == Rules::Previous && prepared.submission.flags.require_git_ssh_secret_known_hosts
+        {
+            let message = "the flag require-git-ssh-secret-known-hosts needs this release on all \
+coordinators, but one is older or has not responded";
+            return Err(old_member_error(message.to_owned()));
+        }
         let mut context = prepared.submission.context.take().unwrap_or_default();
         let run = prepared.submission.run_id;
         context.url = self.has_public_url().then(|| format!("{}/runs/{run}", self.public_url()));
-        context.generation = Some(self.generation_of_new_runs(&member).await);
-        context.has_warm_caches = true;
+        context.set_rules(rules);
         prepared.submission.context = Some(context);
         self.add_namespace_defaults(&mut prepared.submission).await?;
         self.add_host_lists(&mut prepared, &origin).await?;
@@ -222,9 +227,8 @@ impl Handle {
         let (mut prepared, failed_part) = blocking(prepare).await?;
         // The rerun is then a manual run, which cannot have the name of a repository's run.
         let needs_new_name = is_new && earlier.has_repository();
-        let member = self.require_member()?;
         // Older coordinators would give the repeated tasks another identity than the kept ones.
-        let can_keep = self.generation_of_new_runs(&member).await >= REQUIRED_OBJECTS
+        let can_keep = self.rules_of_new_runs(deadline).await? == Rules::Current
             && !(needs_new_name && prepared.submission.reads_run_name());
         let rerun = match failed_part.filter(|_| can_keep) {
             Some((rerun, files)) => self.select_rerun_files(rerun, files).await?,

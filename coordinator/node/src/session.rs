@@ -12,7 +12,7 @@ use tenon_fault::{Fault, Result, codes};
 use tenon_proto::agent::v1::{AgentMessage, CoordinatorMessage, Hello};
 use tenon_proto::executor::v1 as executor;
 use tenon_replica::SessionId;
-use tenon_replica::command::{Command, EXECUTORS};
+use tenon_replica::command::Command;
 use tenon_replica::coordinator::{CloseReason, Coordinator};
 use tenon_replica::threads::apply_thread::{ApplyInput, SessionMessage};
 use tenon_replica::wall_clock::now;
@@ -44,13 +44,9 @@ impl Handle {
     pub async fn begin_session(&self, hello: Hello) -> Result<SessionChannels> {
         self.require_member()?;
         self.wait_for_takeover().await;
-        // An older agent would leave a renewed token in the results of its tasks.
-        let renews_tokens = hello.masks_late_secrets;
         let (id, messages) = self.attach(hello).await.ok_or_else(stopping_error)?;
         let mut session = self.create_session_ends(id, messages, ApplyInput::Said).await?;
-        if renews_tokens {
-            session.from_node = task_tokens::renew_tokens(self.clone(), session.from_node);
-        }
+        session.from_node = task_tokens::renew_tokens(self.clone(), session.from_node);
         Ok(session)
     }
 
@@ -66,8 +62,6 @@ impl Handle {
         if member.standing.raft().role != Role::Leader {
             return Err(self.not_leader());
         }
-        // The reports of executors lead to commands that older members do not support.
-        self.check_generation(&member, EXECUTORS).await?;
         self.wait_for_takeover().await;
         let (to_executor, messages) = mpsc::unbounded_channel();
         let (session, id) = oneshot::channel();

@@ -34,9 +34,6 @@ use crate::node::Shared;
 pub const TLS_DIR: &str = "tls";
 /// Time for which the certificate of a coordinator is valid.
 pub const NODE_CERTIFICATE: Duration = Duration::from_secs(90 * 24 * 3600);
-/// The first version of the command format that supports the `metrics`, `backup` and `join` roles.
-/// See [`GENERATION`](tenon_replica::command::GENERATION).
-const SPECIAL_ROLES_GENERATION: u32 = 8;
 /// The purpose label used when encrypting the certificate authority's private key. It must never
 /// change.
 const AUTHORITY_KEY_PURPOSE: &str = "authority key";
@@ -182,10 +179,7 @@ impl Handle {
 
     /// Changes the tokens and certificates that are valid in the cluster.
     pub async fn change_trust(&self, change: Change, deadline: Instant) -> Result<ChangeResult> {
-        let member = self.require_member()?;
-        if change.is_about_narrow_roles() {
-            self.check_generation(&member, SPECIAL_ROLES_GENERATION).await?;
-        }
+        self.require_member()?;
         let command = Command::from(ChangeTrust { time: now(), change });
         match self.request(command.into(), to_wall_clock(deadline)).await? {
             Reply::Trust(done) => Ok(done?),

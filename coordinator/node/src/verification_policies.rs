@@ -3,9 +3,7 @@
 
 use tenon_engine::Submission;
 use tenon_fault::Result;
-use tenon_replica::command::CLAIM_COPIES;
 use tenon_service::blocking;
-use tenon_tekton::flags::Coschedule;
 use tokio::time::Instant;
 
 use super::Handle;
@@ -18,10 +16,6 @@ impl Handle {
         submission: &mut Submission,
         deadline: Instant,
     ) -> Result<()> {
-        if submission.generation() < Some(CLAIM_COPIES) {
-            // Older coordinators cannot read this flag.
-            submission.flags.coschedule = Coschedule::default();
-        }
         let Submission { resolved, tasks, pipelines, .. } = &*submission;
         let is_fetched = |key: &String| tasks.contains_key(key) || pipelines.contains_key(key);
         if !resolved.keys().any(is_fetched) {

@@ -1,6 +1,7 @@
 //! Tests of a cluster during an upgrade, when one of its nodes still has an older release.
 
 use serde_json::json;
+use tenon_engine::{GENERATION, PREVIOUS_GENERATION};
 use tenon_proto::control::v1::cluster_server::{Cluster, ClusterServer};
 use tenon_proto::control::v1::{
     AddMemberRequest, AuditRequest, AuditResponse, BackupChunk, BackupRequest, ClusterStatus,
@@ -14,8 +15,8 @@ use tonic::{Request, Response, Status};
 
 use crate::support::{TASK_RUN, TestNode, cluster, find_leader, stop, wait_until};
 
-/// A simulated node of an old release, which reports no generation of commands.
-struct OldNode;
+/// A simulated node of an older release, which reports this generation.
+struct OldNode(u32);
 
 type Reply<T> = Result<Response<T>, Status>;
 
@@ -28,7 +29,7 @@ impl Cluster for OldNode {
     type BackupStream = tokio_stream::Empty<Result<BackupChunk, Status>>;
 
     async fn status(&self, _: Request<StatusRequest>) -> Reply<ClusterStatus> {
-        Ok(Response::new(ClusterStatus::default()))
+        Ok(Response::new(ClusterStatus { generation: self.0, ..ClusterStatus::default() }))
     }
 
     async fn init(&self, _: Request<InitRequest>) -> Reply<ClusterStatus> {
@@ -60,37 +61,64 @@ impl Cluster for OldNode {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn new_commands_are_rejected_until_all_members_are_upgraded() {
-    let mut nodes = cluster(3).await;
-    let leads = find_leader(&nodes).await;
-    let (other, behind) = ((leads + 1) % 3, (leads + 2) % 3);
-    nodes[behind].stop().await;
-    let address = nodes[behind].url.strip_prefix("http://").unwrap().to_owned();
+/// Stops a node, and serves an [`OldNode`] at its address until the result is shut down.
+async fn replace_with_old_node(
+    node: &mut TestNode,
+    generation: u32,
+) -> JoinSet<Result<(), tonic::transport::Error>> {
+    node.stop().await;
+    let address = node.url.strip_prefix("http://").unwrap().to_owned();
     let listener = wait_until("the port", async || TcpListener::bind(&address).await.ok()).await;
     let old = tonic::transport::Server::builder()
-        .add_service(ClusterServer::new(OldNode))
+        .add_service(ClusterServer::new(OldNode(generation)))
         .serve_with_incoming(TcpListenerStream::new(listener));
     let mut serving = JoinSet::new();
     serving.spawn(old);
+    serving
+}
 
-    let make = async |node: &TestNode| node.post("/v1/claims/default/cache", json!({})).await;
-    for node in [&nodes[leads], &nodes[other]] {
-        let refused = make(node).await;
-        assert_eq!(refused.fault(), (409, "conflict/old-member".to_owned()));
-        assert!(refused.text().contains(&nodes[behind].name), "{}", refused.text());
-        let submitted = node.post("/v1/runs", json!({"manifest": TASK_RUN})).await;
-        assert_eq!(submitted.fault(), (409, "conflict/old-member".to_owned()));
-    }
+async fn generation_of_new_run(node: &TestNode) -> Option<u32> {
+    let run = node.submit().await.parse().unwrap();
+    node.handle().query(move |it| it.replica().engine().generation_of(run)).await.flatten()
+}
 
+#[tokio::test(flavor = "multi_thread")]
+async fn runs_get_the_previous_rules_until_all_members_are_upgraded() {
+    let mut nodes = cluster(3).await;
+    let leader = find_leader(&nodes).await;
+    let behind = (leader + 1) % 3;
+    let mut serving = replace_with_old_node(&mut nodes[behind], PREVIOUS_GENERATION).await;
+    assert_eq!(generation_of_new_run(&nodes[leader]).await, Some(PREVIOUS_GENERATION));
     serving.shutdown().await;
+    assert_eq!(generation_of_new_run(&nodes[leader]).await, Some(PREVIOUS_GENERATION));
+
     nodes[behind].restart().await;
-    for node in &nodes {
-        wait_until("the upgraded node to be there", async || {
-            (make(node).await.status < 300).then_some(())
-        })
-        .await;
-    }
+    wait_until("a run with the current rules", async || {
+        (generation_of_new_run(&nodes[leader]).await == Some(GENERATION)).then_some(())
+    })
+    .await;
+    nodes[behind].stop().await;
+    let other = &nodes[(leader + 2) % 3];
+    wait_until("the follower to know the upgrade", async || {
+        (generation_of_new_run(other).await == Some(GENERATION)).then_some(())
+    })
+    .await;
+    stop(&mut nodes).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn runs_are_refused_while_a_member_has_a_release_before_the_previous_one() {
+    let mut nodes = cluster(3).await;
+    let leader = find_leader(&nodes).await;
+    let behind = (leader + 1) % 3;
+    let _serving = replace_with_old_node(&mut nodes[behind], PREVIOUS_GENERATION - 1).await;
+    let refused = wait_until("the old member to be noticed", async || {
+        let response = nodes[leader].post("/v1/runs", json!({"manifest": TASK_RUN})).await;
+        (response.status >= 300).then_some(response)
+    })
+    .await;
+    assert_eq!(refused.fault(), (409, "conflict/old-member".to_owned()));
+    assert!(refused.text().contains(&nodes[behind].name), "{}", refused.text());
     stop(&mut nodes).await;
 }
 

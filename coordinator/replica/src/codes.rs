@@ -11,4 +11,6 @@ pub const STATE_BUSY: &str = "state/busy"; // Another process uses the data dire
 pub const STATE_DAMAGED: &str = "state/damaged"; // A stored record is damaged.
 pub const STATE_DIVERGED: &str = "state/diverged"; // The coordinator's data contradicts its log or the other coordinators.
 pub const STATE_FORGOTTEN: &str = "state/forgotten"; // The coordinator's disk has lost acknowledged entries of the Raft log.
+pub const STATE_NEWER_GENERATION: &str = "state/newer-generation"; // The cluster uses the rules of a later release.
+pub const STATE_OUTDATED_RUNS: &str = "state/outdated-runs"; // A release before the previous one has started runs that must end before the upgrade.
 pub const STATE_UNDECODABLE: &str = "state/undecodable"; // An entry of the Raft log cannot be applied.

@@ -3,6 +3,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use tenon_engine::GENERATION;
+
 use crate::codes;
 use crate::event_log::Gap;
 
@@ -51,6 +53,19 @@ pub enum Error {
         /// The reason why the entry cannot be decoded.
         reason: crate::entry::EntryError,
     },
+    /// The state or the log has runs whose rules this release lacks. Contains their IDs.
+    #[error(
+        "this release lacks the rules of these runs, which a release before the previous one has \
+         started: {0}. Start this coordinator with the previous release again, wait for the runs or \
+         cancel them, and then stop and upgrade it"
+    )]
+    OutdatedRuns(String),
+    /// The cluster uses the rules of a later release. Contains its generation.
+    #[error(
+        "the cluster uses generation {0}, but this release only supports generation {GENERATION}. \
+         Upgrade this coordinator"
+    )]
+    NewerGeneration(u32),
     /// This coordinator's events or state have diverged from the other coordinators or from its own
     /// stored data. Contains a description of the difference.
     #[error(
@@ -98,6 +113,8 @@ impl Error {
             Error::Blobs { code, .. } => code,
             Error::Log(error) => error.code(),
             Error::Undecodable { .. } => codes::STATE_UNDECODABLE,
+            Error::OutdatedRuns(_) => codes::STATE_OUTDATED_RUNS,
+            Error::NewerGeneration(_) => codes::STATE_NEWER_GENERATION,
             Error::Diverged(_) => codes::STATE_DIVERGED,
             Error::Forgotten(_) => codes::STATE_FORGOTTEN,
             Error::Record(_) => codes::STATE_DAMAGED,

@@ -10,7 +10,7 @@
 mod archived;
 mod compaction;
 #[cfg(test)]
-mod release_tests;
+pub(crate) mod release_tests;
 mod removed;
 mod replay;
 
@@ -46,7 +46,7 @@ const SCAN_CHUNK_BYTES: usize = 256 << 10;
 const DOCUMENT_HEADER: u32 = 0xFFFF_FF00;
 
 /// The kinds of documents that the event log contains for each run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DocumentKind {
     /// The [`tenon_engine::Submission`] as JSON, followed by the encrypted Secrets and ConfigMaps.
     Submission = 1,

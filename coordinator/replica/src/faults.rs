@@ -44,9 +44,6 @@ impl From<RequestError> for Fault {
         let fault = Fault::new(error.code(), error.to_string());
         match error {
             RequestError::NoKey => fault.hint("start every coordinator with --secrets-key FILE"),
-            RequestError::OldMember(_) => {
-                fault.hint("upgrade all coordinators, then repeat the request")
-            }
             _ => fault,
         }
     }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use tenon_engine::event::Status;
 use tenon_engine::task_cache::{CachedResult, TaskLimits};
-use tenon_engine::{Event, RunId, RunOutcome, Submission, Time};
+use tenon_engine::{Event, Kind, RunId, RunOutcome, Submission, Time};
 use tenon_history::{RunFile, RunWriter, Store, Summary};
 use tenon_tekton::Object;
 
@@ -146,6 +146,17 @@ impl Recorder {
     }
 }
 
+/// Appends an event of a recovered run, unless the run has it already. If another release has
+/// started the run, its events can have other numbers, but it must get exactly one `run-end`.
+fn continue_history(writer: &mut RunWriter, event: &Event) -> Result<()> {
+    let is_new = event.kind == Kind::RunEnd || event.run_seq > Some(writer.last_run_seq());
+    if is_new && writer.summary().ended.is_none() {
+        let (seq, run_seq) = (event.seq.max(writer.last_seq() + 1), writer.last_run_seq() + 1);
+        writer.append([&Event { seq, run_seq: Some(run_seq), ..event.clone() }])?;
+    }
+    Ok(())
+}
+
 fn append_submission(log: &mut EventLog, submission: &Submission, sealed: &[u8]) -> Result<u64> {
     const LENGTH: usize = size_of::<u64>();
     let mut content = vec![0; LENGTH];
@@ -213,10 +224,12 @@ impl RunDirectories {
 
     fn event(&mut self, event: &Event) -> Result<()> {
         let Some(run) = event.run_id else { return Ok(()) };
-        if let Some(writer) = self.writers.get_mut(&run)
-            && event.run_seq.is_none_or(|number| number > writer.last_run_seq())
-        {
-            writer.append([event])?;
+        if let Some(writer) = self.writers.get_mut(&run) {
+            if self.resume {
+                continue_history(writer, event)?;
+            } else {
+                writer.append([event])?;
+            }
             if self.touched.last() != Some(&run) {
                 self.touched.push(run);
             }

@@ -27,16 +27,6 @@ const NONCE_BYTES: usize = 12;
 #[derive(Clone)]
 pub struct SealKey([u8; 32]);
 
-/// What the nonce for the materials of a run is derived from.
-#[derive(Clone, Copy, Debug)]
-pub enum NonceSource {
-    /// The key, the run ID and the materials. The nonce is stored before the encrypted data.
-    Content,
-    /// Only the run ID, for coordinators before generation 15. A run with remote references is
-    /// encrypted twice with this nonce, so comparing both results can reveal parts of its materials.
-    RunId,
-}
-
 /// An error from decrypting data or parsing the key file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SealError {
@@ -81,15 +71,8 @@ impl SealKey {
     /// Parses the content of a key file, which contains the encryption key as 64 hexadecimal
     /// digits.
     pub fn parse(text: &str) -> Result<SealKey, SealError> {
-        let text = text.trim().as_bytes();
         let mut key = [0; 32];
-        if text.len() != 64 {
-            return Err(SealError::File);
-        }
-        for (byte, digits) in key.iter_mut().zip(text.as_chunks::<2>().0) {
-            let digits = std::str::from_utf8(digits).map_err(|_| SealError::File)?;
-            *byte = u8::from_str_radix(digits, 16).map_err(|_| SealError::File)?;
-        }
+        hex::decode_to_slice(text.trim(), &mut key).map_err(|_| SealError::File)?;
         Ok(SealKey(key))
     }
 
@@ -108,7 +91,7 @@ impl SealKey {
     }
 
     /// Encrypts the Secrets and ConfigMaps of a run. The result is empty if there are none.
-    pub fn seal(&self, run: RunId, materials: &RunMaterials, source: NonceSource) -> Vec<u8> {
+    pub fn seal(&self, run: RunId, materials: &RunMaterials) -> Vec<u8> {
         if materials.is_empty() {
             return Vec::new();
         }
@@ -116,17 +99,11 @@ impl SealKey {
             .expect("ConfigMaps and Secrets have only string keys, so they are always valid JSON");
         let id = run.to_string();
         let payload = Payload { msg: &text, aad: id.as_bytes() };
-        let nonce = match source {
-            NonceSource::Content => derive_nonce(&[&self.0, id.as_bytes(), &text]),
-            NonceSource::RunId => derive_nonce(&[id.as_bytes()]),
-        };
+        let nonce = derive_nonce(&[&self.0, id.as_bytes(), &text]);
         let sealed = self.cipher().encrypt(&nonce, payload).expect(
             "ChaCha20-Poly1305 encrypts anything below 256 GiB, and a request is far smaller",
         );
-        match source {
-            NonceSource::Content => [&nonce[..], &sealed].concat(),
-            NonceSource::RunId => sealed,
-        }
+        [&nonce[..], &sealed].concat()
     }
 
     /// Decrypts the Secrets and ConfigMaps of a run that [`SealKey::seal`] has encrypted.
@@ -136,7 +113,8 @@ impl SealKey {
         }
         let id = run.to_string();
         let payload = Payload { msg: sealed, aad: id.as_bytes() };
-        // The two formats have no marker. The authentication tag only matches in the right one.
+        // Early releases derived the nonce from the run ID instead of storing it. The formats have no
+        // marker, but the authentication tag only matches in the right one.
         let text = self
             .open_bytes(&id, sealed)
             .or_else(|_| self.cipher().decrypt(&derive_nonce(&[id.as_bytes()]), payload))
@@ -211,7 +189,7 @@ mod tests {
         let [one, other] = ["a", "b"].map(|end| {
             let whole = Some("x".repeat(1000) + end);
             let materials = RunMaterials { whole, ..RunMaterials::default() };
-            SealKey::new([1; 32]).seal(RunId(ulid::Ulid(1)), &materials, NonceSource::Content)
+            SealKey::new([1; 32]).seal(RunId(ulid::Ulid(1)), &materials)
         });
         let different_bytes = one.iter().zip(&other).filter(|(one, other)| one != other).count();
         assert!(different_bytes > 1000, "{different_bytes}");
@@ -226,8 +204,11 @@ mod tests {
         materials.secrets.insert("token".to_owned(), secret);
         let (key, other) = (SealKey::new([1; 32]), SealKey::new([2; 32]));
         let (run, another) = (RunId(ulid::Ulid(1)), RunId(ulid::Ulid(2)));
-        for source in [NonceSource::Content, NonceSource::RunId] {
-            let sealed = key.seal(run, &materials, source);
+        let (id, text) = (run.to_string(), serde_json::to_vec(&materials).unwrap());
+        let payload = Payload { msg: &text, aad: id.as_bytes() };
+        let of_early_release =
+            key.cipher().encrypt(&derive_nonce(&[id.as_bytes()]), payload).unwrap();
+        for sealed in [key.seal(run, &materials), of_early_release] {
             assert!(!sealed.windows(9).any(|window| window == b"swordfish"));
             assert!(key.open(run, &sealed).unwrap() == materials);
             assert_eq!(key.open(another, &sealed).err(), Some(SealError::Key(another)));

@@ -41,16 +41,6 @@ pub fn attempt_from_wire(attempt: Option<proto::AttemptId>) -> Result<AttemptId,
     })
 }
 
-/// Strips the content of agent reports that coordinators of the previous release cannot apply. The
-/// emptied reports remain, so the sequence numbers have no gaps.
-pub fn remove_unsupported_reports(message: &mut proto::AgentMessage) {
-    if let Some(proto::agent_message::Message::Reports(said)) = &mut message.message {
-        let is_new =
-            |it: &&mut proto::Report| matches!(it.what, Some(proto::report::What::Prepared(_)));
-        said.reports.iter_mut().filter(is_new).for_each(|report| report.what = None);
-    }
-}
-
 /// Converts an agent's report from its protobuf form to the engine's type.
 pub fn report_from_wire(report: proto::Report) -> Result<(AttemptId, Report), MissingField> {
     use proto::report::What;
@@ -159,9 +149,6 @@ pub(crate) fn delegated_task_to_wire(
     match task {
         DelegatedTask::Run => proto::DelegatedTask { observes_run: true, ..empty },
         DelegatedTask::TaskRun(task_run) => proto::DelegatedTask { task_run, ..empty },
-        DelegatedTask::Predicted { pipeline_task, row } => {
-            proto::DelegatedTask { pipeline_task, matrix_index: row, ..empty }
-        }
     }
 }
 

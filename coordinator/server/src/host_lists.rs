@@ -56,7 +56,6 @@ impl Api {
         let external_keys = self.find_external_keys(&target).await?;
         let list = StoredHostList { target, hosts, external_keys };
         context.caller.add_audit_detail(format!("hosts {}", list.hosts));
-        self.node.check_host_lists_are_supported().await?;
         let warning = self.warn_about_missing_secret(&list).await?;
         let content = Some(serde_json::to_value(&list).map_err(Fault::internal)?);
         let change = ObjectChange { key: list.target.key(), content, expected: None };

@@ -347,8 +347,7 @@ fn kubernetes_chooses_the_settings_that_a_run_does_not_contain() {
         );
         let namespace = "default".to_owned();
         let request = RunRequest { for_cluster: Some(true), namespace, ..request(&text) };
-        let mut submission = prepared(&request).0.unwrap().remove(0).submission;
-        submission.context.get_or_insert_default().generation = Some(16);
+        let submission = prepared(&request).0.unwrap().remove(0).submission;
         let run: serde_json::Value =
             serde_json::from_str(&submission.as_one_object().unwrap()).unwrap();
         ["/metadata/namespace", "/spec/serviceAccountName", "/spec/timeout"].map(|path| {

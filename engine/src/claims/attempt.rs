@@ -8,8 +8,7 @@ use super::Files;
 use super::copies::ClaimCopy;
 use crate::RunId;
 
-/// The decisions about the claims of one attempt, by the names of the claims. Empty for runs before
-/// generation 17, whose attempts always use the home of a claim.
+/// The decisions about the claims of one attempt, by the names of the claims.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct AttemptClaims {
@@ -29,7 +28,7 @@ pub(crate) struct AttemptClaims {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub copies: BTreeMap<String, ClaimCopy>,
     /// For each home that the attempt can change, the claim's files at its latest placement. Empty
-    /// before generation 18.
+    /// with the previous rules.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub bases: BTreeMap<String, Files>,
     /// Whether an agent could not restore a claim. The attempt then waits for the agent with the files.

@@ -8,9 +8,6 @@ impl Engine {
     /// cannot see a concurrent submission.
     pub fn mark_overtaken_rerun(&self, submission: &mut Submission) {
         let (Some(rerun), Some(origin)) = (&submission.rerun, &submission.origin) else { return };
-        if !submission.has_generation_15_limits() {
-            return;
-        }
         let (mut is_overtaken, mut is_outdated) = (false, false);
         for run in self.unfinished_runs(&origin.namespace).filter_map(|run| self.runs.get(&run)) {
             let Some(other) = &run.materials.origin else { continue };

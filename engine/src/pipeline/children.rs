@@ -17,6 +17,7 @@ use tenon_tekton::v1::TaskRunResult;
 
 use super::state::{Child, PipelineState};
 use super::{TaskPosition, variables};
+use crate::Rules;
 use crate::Time;
 use crate::event::MatrixCell;
 use crate::event_buffer::{EventBuffer, non_empty};
@@ -85,7 +86,7 @@ impl Run {
         };
         let budget = &self.materials.budget;
         let mut start = prepare_children(pipeline, &self.task_runs, index, budget)?;
-        if self.header.has_rules_of_generation_18() {
+        if self.header.rules() == Rules::Current {
             start.apply_variables(pipeline, index, budget)?;
         }
         self.check_names(&start.names)?;
@@ -155,9 +156,7 @@ impl Run {
         };
         let mut object = build(&input)?;
         let metadata = &mut object.metadata;
-        if self.header.has_rules_of_generation_17() {
-            input.narrow_hosts(metadata)?;
-        }
+        input.narrow_hosts(metadata)?;
         metadata.uid = self.id().object_uid("TaskRun", name);
         metadata.creation_timestamp = Some(now.to_seconds_string());
         metadata.generation = 1;
@@ -173,17 +172,13 @@ impl Run {
             resolved.clone(),
             self.materials.flags.default_timeout_minutes,
         );
-        if self.header.has_warm_caches() {
-            let embedded = state.task.task_spec.as_ref();
-            let own = embedded.map(|embedded| &embedded.metadata.annotations);
-            task_run.prefer_own_paths(&self.header, own);
-            if self.header.has_rules_of_generation_16() {
-                task_run.note_inherited_reports(&pipeline.object.metadata.annotations, own);
-            }
-            let declared = pipeline.spec.as_ref().map_or(&[][..], |spec| &spec.params[..]);
-            let given = &pipeline.object.spec.params;
-            task_run.propagate_params_to_paths(&self.header, declared, given, budget);
-        }
+        let embedded = state.task.task_spec.as_ref();
+        let own = embedded.map(|embedded| &embedded.metadata.annotations);
+        task_run.prefer_own_paths(own);
+        task_run.note_inherited_reports(&pipeline.object.metadata.annotations, own);
+        let declared = pipeline.spec.as_ref().map_or(&[][..], |spec| &spec.params[..]);
+        let given = &pipeline.object.spec.params;
+        task_run.propagate_params_to_paths(declared, given, budget);
         if let Some(build) = &state.build {
             let hash = build.hash_with_results(finished_tasks(pipeline), &self.materials)?;
             task_run.build_definition = Some(hash);
@@ -338,7 +333,7 @@ fn workspace_bindings(
 /// Returns the sizes of earlier matrix tasks: the number of TaskRuns and the length of each array
 /// result. The context is empty if this task's params reference none of these sizes.
 ///
-/// Only runs before generation 18 need it. In later ones, [`variables`] has replaced the sizes.
+/// Only [`Rules::Previous`] needs it. With the current rules, [`variables`] has replaced the sizes.
 fn task_context(pipeline: &PipelineState, index: usize) -> TaskContext {
     let mut context = TaskContext::default();
     let asks = mentions_results_length(&pipeline.tasks[index].task);

@@ -120,11 +120,7 @@ impl PipelineState {
 #[cfg(test)]
 impl PipelineState {
     /// Checks that the counters match the actual states of all tasks.
-    pub(super) fn check_counters(
-        &self,
-        task_runs: &[crate::taskrun::TaskRunState],
-        syntax: tenon_tekton::when::PatternSyntax,
-    ) {
+    pub(super) fn check_counters(&self, task_runs: &[crate::taskrun::TaskRunState]) {
         use super::skip::{TaskDecision, decide_task};
         let undone = |tasks: &[super::PipelineTaskState]| {
             tasks.iter().filter(|task| !task.is_done()).count()
@@ -146,14 +142,8 @@ impl PipelineState {
             if state.is_scheduled() || state.invalid.is_some() {
                 continue;
             }
-            let fate = decide_task(
-                &mut again,
-                task_runs,
-                index,
-                self.is_stopping(),
-                syntax,
-                &Default::default(),
-            );
+            let fate =
+                decide_task(&mut again, task_runs, index, self.is_stopping(), &Default::default());
             match state.skip {
                 Some(skip) => assert_eq!(fate, TaskDecision::Skip(skip)),
                 None => assert_eq!(fate, TaskDecision::Wait),

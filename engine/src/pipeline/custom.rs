@@ -57,14 +57,11 @@ impl Run {
             budget: &self.materials.budget,
         };
         let mut object = build_custom_run(&input)?;
-        if self.header.has_rules_of_generation_17() {
-            input.narrow_hosts(&mut object.metadata)?;
-        }
+        input.narrow_hosts(&mut object.metadata)?;
         let budget = &self.materials.budget;
         budget.charge(&display_name(&state.task, &object.spec.params, budget))?;
         TaskPosition::charge(self.position_of(index).as_ref(), budget)?;
         if CustomKind::of(&object).starts_run()
-            && self.header.has_generation_15_limits()
             && let Some(isolation) = requested_isolation(
                 &pipeline.object,
                 &state.task.name,
@@ -83,7 +80,7 @@ impl Run {
         let child = self.custom_runs.len();
         self.custom_runs.push(CustomRunState::new(object, (self.level, index), matrix, now));
         self.push_custom_start(now, log, child);
-        if let Some(warning) = warning.filter(|_| self.header.has_generation_15_limits()) {
+        if let Some(warning) = warning {
             let mut event = self.custom_event(child, Kind::TaskMessage, now);
             event.message = Some(warning.to_owned());
             log.push(&mut self.header, event);
@@ -110,12 +107,10 @@ impl Run {
         event.span_id = Some(id.span_id());
         event.matrix = state.matrix.clone();
         self.add_position(state.pipeline_task, &mut event);
-        if self.header.is_described() {
-            event.custom_kind = Some(CustomKind::of(&state.object).kind);
-            if matches!(kind, Kind::TaskRetry | Kind::TaskEnd) {
-                event.queued_ms =
-                    Some((state.attempt.assigned.unwrap_or(time).0 - state.start.0).max(0));
-            }
+        event.custom_kind = Some(CustomKind::of(&state.object).kind);
+        if matches!(kind, Kind::TaskRetry | Kind::TaskEnd) {
+            event.queued_ms =
+                Some((state.attempt.assigned.unwrap_or(time).0 - state.start.0).max(0));
         }
         event.display_name = task.and_then(|task| non_empty(&task.display_name));
         event
@@ -125,11 +120,9 @@ impl Run {
         let mut event = self.custom_event(index, Kind::TaskStart, now);
         let kind = CustomKind::of(&self.custom_runs[index].object);
         event.message = Some(format!("custom task of the kind {kind}, which needs an executor"));
-        if self.header.has_generation_15_limits() {
-            // The kind, names and matrix params can be large, and the attempt's last event repeats
-            // them. If they exceed the budget, the run fails when it advances.
-            let _ = self.materials.budget.charge_copies(&event, 2);
-        }
+        // The kind, names and matrix params can be large, and the attempt's last event repeats
+        // them. If they exceed the budget, the run fails when it advances.
+        let _ = self.materials.budget.charge_copies(&event, 2);
         log.push(&mut self.header, event);
     }
 
@@ -222,9 +215,7 @@ impl Run {
                 if attempt.stage == CustomStage::Waiting {
                     attempt.stage = CustomStage::Starting;
                     attempt.executor = executor;
-                    if self.header.is_described() {
-                        attempt.assigned.get_or_insert(now);
-                    }
+                    attempt.assigned.get_or_insert(now);
                     attempt.reason.clear();
                     attempt.message.clear();
                 }
@@ -241,9 +232,7 @@ impl Run {
                 let before = attempt.size_of_responses();
                 let is_over = attempt.apply_response(now, &answer);
                 let growth = attempt.size_of_responses().saturating_sub(before);
-                let is_exceeded = self.header.has_generation_15_limits()
-                    && growth > 0
-                    && self.materials.budget.charge_size(growth).is_err();
+                let is_exceeded = growth > 0 && self.materials.budget.charge_size(growth).is_err();
                 if is_exceeded {
                     // The PipelineRun fails before it uses the results.
                     attempt.results.clear();
@@ -369,9 +358,7 @@ impl Run {
         let mut open = self.custom_runs_of(task);
         open.retain(|index| self.accepts_decisions(*index));
         // Each CustomRun keeps the decision, and its executor gets a copy.
-        if self.header.has_generation_15_limits()
-            && self.materials.budget.charge_copies(decision, 2 * open.len()).is_err()
-        {
+        if self.materials.budget.charge_copies(decision, 2 * open.len()).is_err() {
             self.advance(now, log);
             return;
         }
@@ -471,8 +458,6 @@ impl Run {
         if let Some(printed) = state.attempt.printed {
             let mut event = self.custom_event(index, Kind::StepEnd, now);
             event.status = Some(verdict.kind.event_status());
-            let placeholder = i32::from(verdict.kind != TaskRunOutcomeKind::Succeeded);
-            event.exit_code = self.header.if_known(false, placeholder);
             event.duration_ms = Some((now.0 - printed.0).max(0));
             log.push(&mut self.header, event);
         }

@@ -53,10 +53,7 @@ impl Run {
         let pipeline = self.pipeline.as_ref()?;
         let rows = rerun.rows.get(&pipeline.dag().get(index)?.task.name)?;
         // A task only ends when its last child ends, so at least one row must run.
-        let applies = self.level == 0
-            && self.header.has_rules_of_generation_17()
-            && rows.len() == count
-            && rows.iter().any(Option::is_none);
+        let applies = self.level == 0 && rows.len() == count && rows.iter().any(Option::is_none);
         rows.get(position)?.as_ref().filter(|_| applies)
     }
 }

@@ -55,9 +55,9 @@ impl TaskPosition {
 }
 
 impl Run {
-    /// Returns the position of a task of the current PipelineRun, if the events of this run show it.
+    /// Returns the position of a task of the current PipelineRun.
     pub(crate) fn position_of(&self, index: usize) -> Option<TaskPosition> {
-        let pipeline = self.pipeline.as_ref().filter(|_| self.header.is_described())?;
+        let pipeline = self.pipeline.as_ref()?;
         TaskPosition::new(pipeline, &self.path, index)
     }
 

@@ -12,7 +12,6 @@ use tenon_tekton::rejection::Rejection;
 use tenon_tekton::resultref::{self, ResultRef};
 use tenon_tekton::results::{ResolvedRef, replacements};
 use tenon_tekton::v1::{ParamValue, PipelineTask};
-use tenon_tekton::when::PatternSyntax;
 
 use super::state::{Child, PipelineState};
 use crate::admission::Admission;
@@ -21,7 +20,7 @@ use crate::event_buffer::EventBuffer;
 use crate::run::Run;
 use crate::run_context::RunContext;
 use crate::taskrun::Context;
-use crate::{Requirements, RunObject, RunOutcome, Submission, Time};
+use crate::{Requirements, Rules, RunObject, RunOutcome, Submission, Time};
 
 /// The value of each result. It looks like a variable, so that callers can recognise it.
 pub const UNKNOWN_RESULT: &str = "$(result)";
@@ -50,22 +49,19 @@ pub enum TaskStart<'a> {
     Refused(Rejection),
 }
 
-/// Passes each task of a run to `visit`, under the rules of the command set `generation`.
+/// Passes each task of a run to `visit`.
 ///
 /// # Errors
 /// Returns the outcome of a run that is rejected before its first task.
 pub fn preview(
     mut submission: Submission,
-    generation: u32,
     visit: &mut dyn FnMut(TaskPreview<'_>),
 ) -> Result<(), RunOutcome> {
     match &mut submission.run {
         RunObject::PipelineRun(run) => run.spec.status.clear(),
         RunObject::TaskRun(run) => run.spec.status.clear(),
     }
-    let generation = Some(generation);
-    let context = RunContext { has_warm_caches: true, generation, ..RunContext::default() };
-    submission.context = Some(Box::new(context));
+    submission.context = Some(Box::new(RunContext::with_rules(Rules::Current)));
     submission.delegated = false;
     let mut log = EventBuffer::starting_at(1);
     log.delays_runs = true;
@@ -106,8 +102,7 @@ impl Preview<'_> {
             let task = &pipeline.tasks[index].task;
             let results = stand_in_results(pipeline, task);
             let is_guarded = !task.when.is_empty()
-                && (has_variable_condition(task)
-                    || evaluate_when("", task, PatternSyntax::Go, budget) != Ok(true));
+                && (has_variable_condition(task) || evaluate_when("", task, budget) != Ok(true));
             let producers = results.iter().map(|result| &result.reference.pipeline_task);
             let mut predecessors = producers.chain(&task.run_after);
             let is_skippable =

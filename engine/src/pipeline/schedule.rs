@@ -7,6 +7,7 @@ use tenon_tekton::rejection::Rejection;
 use super::skip::{self, SkipReason, TaskDecision};
 use super::state::Child;
 use super::{CANCELLED_BY_PIPELINE, CANCELLED_BY_TIMEOUT, variables};
+use crate::Rules;
 use crate::Time;
 use crate::command::CancelMode;
 use crate::event::{Kind, Status};
@@ -35,7 +36,7 @@ impl Run {
         }
         #[cfg(test)]
         if let Some(pipeline) = self.pipeline.as_ref().filter(|p| p.tasks.len() < 64) {
-            pipeline.check_counters(&self.task_runs, self.header.pattern_syntax());
+            pipeline.check_counters(&self.task_runs);
         }
         let dag_done = self.pipeline.as_ref().is_some_and(|p| p.is_dag_done());
         if dag_done && !self.is_halted() {
@@ -81,7 +82,7 @@ impl Run {
                 continue;
             }
             let before = state.skip.take();
-            if self.header.has_rules_of_generation_18()
+            if self.header.rules() == Rules::Current
                 && let Err(rejection) = variables::apply_to_task(
                     pipeline,
                     &self.task_runs,
@@ -97,7 +98,6 @@ impl Run {
                 &self.task_runs,
                 index,
                 stopping,
-                self.header.pattern_syntax(),
                 &self.materials.budget,
             ) {
                 TaskDecision::Wait => {}
@@ -162,7 +162,7 @@ impl Run {
                 aggregate,
                 &self.materials.budget,
             );
-            if self.header.has_rules_of_generation_18()
+            if self.header.rules() == Rules::Current
                 && let Err(rejection) = variables::apply_to_task(
                     pipeline,
                     &self.task_runs,
@@ -173,13 +173,8 @@ impl Run {
                 self.halt(now, log, rejection);
                 return;
             }
-            let fate = skip::decide_finally_task(
-                pipeline,
-                &self.task_runs,
-                index,
-                self.header.pattern_syntax(),
-                &self.materials.budget,
-            );
+            let fate =
+                skip::decide_finally_task(pipeline, &self.task_runs, index, &self.materials.budget);
             if fate != TaskDecision::Skip(SkipReason::Results) {
                 pipeline.finally_start.get_or_insert(now);
             }
@@ -205,7 +200,7 @@ impl Run {
 
     /// Ends the PipelineRun because of an error. All active tasks are stopped first.
     fn halt(&mut self, now: Time, log: &mut EventBuffer, why: Rejection) {
-        let charged = self.materials.charge_message(&self.header, &why.message);
+        let charged = self.materials.charge_message(&why.message);
         let why = charged.map_or_else(Rejection::from, |()| why);
         if let Some(pipeline) = &mut self.pipeline {
             pipeline.fatal = Some((why.reason.to_owned(), why.message));
@@ -307,11 +302,9 @@ impl Run {
             event.reason = Some(reason);
             event.message = message;
             event.display_name = crate::event_buffer::non_empty(&state.task.display_name);
-            if header.is_described() {
-                event.span_id = event.task.as_ref().map(|task| header.run.task_span_id(task));
-                if let Some(position) = super::TaskPosition::new(pipeline, &self.path, index) {
-                    position.add_to(&mut event);
-                }
+            event.span_id = event.task.as_ref().map(|task| header.run.task_span_id(task));
+            if let Some(position) = super::TaskPosition::new(pipeline, &self.path, index) {
+                position.add_to(&mut event);
             }
             log.push(header, event);
         }

@@ -9,7 +9,6 @@ use tenon_tekton::rejection::Rejection;
 use tenon_tekton::resultref;
 use tenon_tekton::results::{MissingResult, Producer, replacements, resolve};
 use tenon_tekton::v1::PipelineTask;
-use tenon_tekton::when::PatternSyntax;
 
 use super::state::{PipelineState, PipelineTaskState};
 use crate::command::CancelMode;
@@ -115,7 +114,6 @@ pub(super) fn decide_task(
     task_runs: &[TaskRunState],
     index: usize,
     stopping: bool,
-    syntax: PatternSyntax,
     budget: &Budget,
 ) -> TaskDecision {
     let missing = match apply_available_results(pipeline, task_runs, index, budget) {
@@ -137,7 +135,7 @@ pub(super) fn decide_task(
         .any(|parent| pipeline.tasks[*parent].skip.is_some_and(|why| why != SkipReason::When));
     let state = &pipeline.tasks[index];
     if parents_done {
-        match evaluate_when(pipeline.name(), &state.task, syntax, budget) {
+        match evaluate_when(pipeline.name(), &state.task, budget) {
             Ok(true) => {}
             Ok(false) => return TaskDecision::Skip(SkipReason::When),
             Err(rejection) => return TaskDecision::Fatal(rejection),
@@ -176,7 +174,6 @@ pub(super) fn decide_finally_task(
     pipeline: &mut PipelineState,
     task_runs: &[TaskRunState],
     index: usize,
-    syntax: PatternSyntax,
     budget: &Budget,
 ) -> TaskDecision {
     match apply_available_results(pipeline, task_runs, index, budget) {
@@ -185,7 +182,7 @@ pub(super) fn decide_finally_task(
         Err(rejection) => return TaskDecision::Fatal(rejection),
     }
     let state = &pipeline.tasks[index];
-    match evaluate_when(pipeline.name(), &state.task, syntax, budget) {
+    match evaluate_when(pipeline.name(), &state.task, budget) {
         Ok(true) => {}
         Ok(false) => return TaskDecision::Skip(SkipReason::When),
         Err(rejection) => return TaskDecision::Fatal(rejection),

@@ -52,11 +52,6 @@ impl Rerun {
         }
     }
 
-    /// Returns whether the rerun has kept rows, which coordinators before generation 17 ignore.
-    pub fn has_kept_rows(&self) -> bool {
-        self.task_runs().any(|(_, task_run)| task_run.source.is_some())
-    }
-
     /// Returns the run and the real name of each kept TaskRun, including kept rows.
     pub(super) fn sources(&self) -> impl Iterator<Item = (RunId, &str)> {
         let of_tasks = self.keep.values().flat_map(|task| {

@@ -9,7 +9,7 @@ use crate::task_cache::attempt_state::LookupState;
 use crate::task_cache::recipe::TaskFingerprint;
 use crate::task_cache::{CacheChange, CachedResult, InputsUse, LookupResult, Snapshot};
 use crate::taskrun::{AttemptChange, Context, TaskRunState};
-use crate::{AttemptId, Time, codes};
+use crate::{AttemptId, Rules, Time, codes};
 
 impl Run {
     /// Calls `change` with the TaskRun that has this index.
@@ -81,14 +81,11 @@ impl Run {
     /// PersistentVolumeClaims. This determines whether a new result can be cached, and whether a
     /// reported cache hit is still valid.
     pub(super) fn prepare_end_report(&mut self, index: usize, report: &mut Report) {
-        if !self.header.has_warm_caches() {
-            report.remove_cache_details();
-        }
         report.limit_cache_details();
         if let Report::ArtifactsSaved { artifacts, .. } = &*report
             && let Some(ticket) = &mut self.task_runs[index].memo
             && ticket.lookup == LookupState::Runs
-            && self.header.has_rules_of_generation_18()
+            && self.header.rules() == Rules::Current
         {
             ticket.artifacts.clone_from(artifacts);
         }

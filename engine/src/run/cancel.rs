@@ -64,10 +64,7 @@ impl Run {
     fn record_cancellation(&mut self, new: Cancellation) {
         let replaces =
             |old: &Cancellation| old.cause == CancelCause::Task && new.cause != old.cause;
-        // Older coordinators would store the run and its last event without it.
-        if self.header.has_rules_of_generation_17()
-            && self.header.cancellation.as_deref().is_none_or(replaces)
-        {
+        if self.header.cancellation.as_deref().is_none_or(replaces) {
             self.header.cancellation = Some(Box::new(new));
         }
     }
@@ -77,7 +74,7 @@ impl Run {
     pub(super) fn take_cancellation(&mut self, status: Status) -> Option<Box<Cancellation>> {
         let recorded = self.header.cancellation.take();
         match status {
-            Status::Cancelled if self.header.has_rules_of_generation_17() => {
+            Status::Cancelled => {
                 recorded.or_else(|| Some(Box::new(Cancellation::new(self.own_cause().into(), ""))))
             }
             Status::Failed | Status::InfraFailed => recorded,

@@ -214,14 +214,11 @@ impl Run {
             budget: &self.materials.budget,
         };
         let mut object = build_pipeline_run(&input)?;
-        if self.header.has_rules_of_generation_17() {
-            input.narrow_hosts(&mut object.metadata)?;
-        }
+        input.narrow_hosts(&mut object.metadata)?;
         let budget = &self.materials.budget;
         budget.charge(&display_name(task, &object.spec.params, budget))?;
-        if self.header.has_generation_15_limits()
-            && let Some(isolation) =
-                requested_isolation(&pipeline.object, &task.name, &object.spec.params, budget)?
+        if let Some(isolation) =
+            requested_isolation(&pipeline.object, &task.name, &object.spec.params, budget)?
         {
             let template = &mut object.spec.task_run_template.pod_template;
             *template = merge_pod_templates(Some(isolation), template.take());
@@ -236,14 +233,14 @@ impl Run {
         event.message = Some("started as a child PipelineRun".to_owned());
         log.push(&mut self.header, event);
         let warning = ignored_resources_warning(&pipeline.object, &task.name);
-        if let Some(warning) = warning.filter(|_| self.header.has_generation_15_limits()) {
+        if let Some(warning) = warning {
             let mut event = self.child_event(index, name, Kind::TaskMessage, now);
             event.message = Some(warning.to_owned());
             log.push(&mut self.header, event);
         }
         let mut state = new_pipeline_state(object);
         let mut found = self.resolve_child_pipeline(&mut state);
-        if found.is_ok() && self.header.is_described() {
+        if found.is_ok() {
             let budget = &self.materials.budget;
             found = TaskPosition::charge_prefixes(&state, &path, budget).map_err(Rejection::from);
         }
@@ -251,7 +248,7 @@ impl Run {
             if why.reason == "CreateRunFailed" {
                 return Err(why);
             }
-            self.materials.charge_message(&self.header, &why.message)?;
+            self.materials.charge_message(&why.message)?;
             state.forget_tasks();
             state.fatal = Some((why.reason.to_owned(), why.message));
         }
@@ -277,7 +274,6 @@ impl Run {
             &library.pipelines,
             &materials.resolved,
             &materials.budget,
-            self.header.has_rules_of_generation_17(),
         )?;
         self.correct_main_branch_label(&mut state.object.metadata);
         if referenced.is_some() {
@@ -288,7 +284,7 @@ impl Run {
         let found = match spec {
             Some(spec) => {
                 let objects = (&library.tasks, &library.pipelines);
-                resolve(state, &name, spec, objects, (&self.header, materials), None)
+                resolve(state, &name, spec, objects, materials, None)
             }
             None => Ok(()),
         };

@@ -19,7 +19,7 @@ use crate::report::{Outcome, Report, Transfer, WorkspaceUse};
 use crate::shared::SharedClaims;
 use crate::task_cache::has_files;
 use crate::taskrun::{AttemptPhase, Context};
-use crate::{AttemptId, Engine, Time};
+use crate::{AttemptId, Engine, Rules, Time};
 
 /// The number of the placement in which an agent only compares the inputs of an attempt.
 pub(crate) const COMPARISON: u32 = 0;
@@ -48,7 +48,7 @@ impl Engine {
         let index = *run.by_name.get(&attempt.task_run)?;
         let task_run = &run.task_runs[index];
         // A later attempt or placement must see what the earlier ones have left.
-        let is_due = run.header.has_rules_of_generation_18()
+        let is_due = run.header.rules() == Rules::Current
             && (attempt.attempt, task_run.attempt.number) == (1, 1)
             && task_run.attempt.phase == AttemptPhase::Waiting
             && task_run.memo.as_ref().is_some_and(|ticket| {
@@ -158,7 +158,7 @@ impl Run {
     /// Returns the claims that an attempt may change, each with the snapshot that it has compared.
     fn written_claims(&self, index: usize) -> Vec<(String, Option<String>)> {
         let task_run = &self.task_runs[index];
-        let accesses = task_run.pod().map(|pod| self.claim_accesses(pod)).unwrap_or_default();
+        let accesses = task_run.pod().map(Pod::claims_beside_clean_copies).unwrap_or_default();
         let copies = task_run.attempt.claims.copies.iter();
         let written =
             copies.filter(|(name, _)| accesses.get(name.as_str()).is_some_and(|it| it.writes));

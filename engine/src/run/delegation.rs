@@ -54,7 +54,7 @@ pub(crate) struct Delegation {
     results: Vec<Param>,
     /// Whether all TaskRuns are known. Only then is it certain that the other tasks did not run.
     pub(crate) is_complete: bool,
-    /// The run's `completionTime`. `None` before generation 17.
+    /// The run's `completionTime`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     completion: Option<Time>,
     /// The number of warnings from the time before the first TaskRun.
@@ -84,10 +84,9 @@ impl Delegation {
 }
 
 impl Run {
-    /// Hands the decisions about a valid run to Tekton, if the run is for a Kubernetes cluster. Runs
-    /// of generations before 16 are still scheduled by the engine, so that their logs replay.
+    /// Hands the decisions about a valid run to Tekton, if the run is for a Kubernetes cluster.
     pub(super) fn delegate_decisions(&mut self, now: Time, log: &mut EventBuffer) {
-        if !self.materials.delegated || !self.header.has_rules_of_generation_16() {
+        if !self.materials.delegated {
             return;
         }
         let (node_selector, timeout, cancel) = match (&mut self.pipeline, self.task_runs.first()) {
@@ -268,9 +267,7 @@ impl Run {
                 delegation.observer.failures = 0;
                 delegation.is_created = true;
                 if delegation.end.is_none() {
-                    if matches!(*observation, Observation::Verdict(_))
-                        && self.header.has_rules_of_generation_17()
-                    {
+                    if matches!(*observation, Observation::Verdict(_)) {
                         delegation.completion = Some(time.min(now));
                     }
                     self.observe(now, *observation);
@@ -293,7 +290,7 @@ impl Run {
             return last.record_warning(&mut Context { now, header, log, materials }, now, message);
         }
         let Some(delegation) = delegation else { return };
-        if header.has_rules_of_generation_17() && delegation.early_warnings < MAX_EARLY_WARNINGS {
+        if delegation.early_warnings < MAX_EARLY_WARNINGS {
             delegation.early_warnings += 1;
             truncate(&mut message, MAX_MESSAGE_BYTES);
             self.announce_first_task(now, log, Kind::TaskMessage, codes::AGENT_WARNING, &message);
@@ -467,10 +464,8 @@ impl Run {
                 continue;
             }
             self.active.insert(index);
-            if self.header.has_rules_of_generation_17() {
-                let earliest = self.end_of_earlier_tasks(index).unwrap_or(self.start);
-                self.task_runs[index].begin_reading(earliest);
-            }
+            let earliest = self.end_of_earlier_tasks(index).unwrap_or(self.start);
+            self.task_runs[index].begin_reading(earliest);
             self.task_runs[index].begin_waiting(now);
             self.wait_for_agent(now, log, index);
         }

@@ -28,7 +28,7 @@ impl Submission {
     fn expand_pipeline_run(&self, run: &PipelineRun, budget: &Budget) -> Result<(), Rejection> {
         let mut run = run.clone();
         let (name, referenced) =
-            resolve_pipeline(&mut run, &self.pipelines, &self.resolved, budget, false)?;
+            resolve_pipeline(&mut run, &self.pipelines, &self.resolved, budget)?;
         let Some(spec) = referenced.or(run.spec.pipeline_spec.as_ref()) else { return Ok(()) };
         let spec = prepare(&run, spec, &name, &self.flags, budget)?.spec;
         budget.charge(&spec)?;

@@ -1,5 +1,5 @@
 //! Warns about the missing objects with which a task starts anyway: the ServiceAccount of a local run
-//! or a fork, and all objects of a run of generation 17. [`super::required_objects`] refuses the rest.
+//! or a fork, and all objects of a run with the previous rules. [`super::required_objects`] refuses the rest.
 
 use super::Run;
 use crate::claims::private_claim_names;
@@ -12,7 +12,7 @@ impl Run {
     /// Records that no shared claim has a name that a task uses, unless the run has its own claim with
     /// this name from a `volumeClaimTemplate`.
     pub(crate) fn record_missing_claim(&mut self, name: &str) {
-        if !self.header.has_rules_of_generation_17() || self.materials.delegated {
+        if self.materials.delegated {
             return;
         }
         let (metadata, workspaces) = match (&self.pipeline, self.task_runs.first()) {
@@ -34,7 +34,7 @@ impl Run {
         log: &mut EventBuffer,
         index: usize,
     ) {
-        if !self.header.has_rules_of_generation_17() || self.materials.delegated {
+        if self.materials.delegated {
             return;
         }
         let account = self.find_missing_account(index).map(|name| {

@@ -58,7 +58,7 @@ use crate::taskrun::{
     WaitReason,
 };
 use crate::work::{StopReason, Usage};
-use crate::{AttemptId, Report, Rerun, RunId, Time, codes};
+use crate::{AttemptId, Report, Rerun, Rules, RunId, Time, codes};
 use claims::{ChosenDirectories, Interruption, PossibleWriters, StartFiles};
 use pods::PodSizes;
 use waiting::HeldAsText;
@@ -101,13 +101,9 @@ pub(crate) struct RunInputs {
 impl RunInputs {
     /// Charges the message with which a TaskRun or PipelineRun ends. It counts three times, because
     /// the status and the events have copies. Short messages are included in the size of the object.
-    pub(crate) fn charge_message(
-        &self,
-        header: &EventHeader,
-        message: &str,
-    ) -> Result<(), Exceeded> {
+    pub(crate) fn charge_message(&self, message: &str) -> Result<(), Exceeded> {
         const FREE_BYTES: usize = 1 << 10;
-        if message.len() <= FREE_BYTES || !header.has_generation_15_limits() {
+        if message.len() <= FREE_BYTES {
             return Ok(());
         }
         self.budget.charge_size(3 * message.len())
@@ -170,7 +166,7 @@ pub(crate) struct Run {
     /// TaskRun.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) interruptions: BTreeMap<usize, Interruption>,
-    /// Set when the first attempt of a run of generation 18 gets an agent.
+    /// Set when the first attempt of a run with the current rules gets an agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     head_start: Option<HeadStart>,
     /// The copies of reserved claims that the run may only read, each with the reserving repository.
@@ -186,7 +182,7 @@ pub(crate) struct Run {
     /// objects the engine has yet to check.
     #[serde(skip)]
     pub(crate) unchecked: BTreeSet<usize>,
-    /// The missing claims for which a run of generation 17 uses temporary directories.
+    /// The missing claims for which a run with the previous rules uses temporary directories.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     missing_claims: BTreeSet<String>,
     /// Determined when the first task that only reads a claim needs it.
@@ -213,11 +209,10 @@ pub(crate) struct Run {
     /// if the run does not wait for this reason.
     #[serde(default)]
     held_by_group: Option<String>,
-    /// Set while a run of generation 16 or later waits for its concurrency group or for memory.
+    /// Set while a run waits for its concurrency group or for memory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     held_as_text: Option<HeldAsText>,
-    /// The number of TaskRuns that the run's Pipeline was known to need at its start. 0 before
-    /// generation 16.
+    /// The number of TaskRuns that the run's Pipeline was known to need at its start.
     #[serde(default, skip_serializing_if = "crate::taskrun::is_zero")]
     pub(crate) planned_task_runs: usize,
     #[serde(default, skip_serializing_if = "PodSizes::is_unused")]
@@ -258,7 +253,6 @@ impl Run {
     fn correct_main_branch_label(&self, metadata: &mut ObjectMeta) {
         if let Some(origin) = &self.materials.origin
             && let Some(label) = metadata.labels.get_mut(MAIN_BRANCH_LABEL)
-            && self.header.has_generation_15_limits()
         {
             *label = origin.is_main_branch.to_string();
         }
@@ -294,7 +288,7 @@ impl Run {
         if !current || attempt.phase != AttemptPhase::Waiting {
             return;
         }
-        if run.head_start.is_none() && run.header.has_rules_of_generation_18() {
+        if run.head_start.is_none() && run.header.rules() == Rules::Current {
             run.head_start = Some(HeadStart { since: attempt.start.unwrap_or(now), placed: now });
         }
         if !run.agents.contains(agent) {
@@ -530,8 +524,7 @@ impl Run {
     /// Continues the run as far as possible: schedules tasks, takes attempts from the queue, and
     /// ends the run if nothing is left to do.
     pub(crate) fn advance(&mut self, now: Time, log: &mut EventBuffer) {
-        // Runs of older releases must replay without the delay.
-        if log.delays_runs && self.header.has_generation_15_limits() {
+        if log.delays_runs {
             self.is_delayed |= !self.is_over();
             return;
         }
@@ -574,9 +567,7 @@ impl Run {
                 break;
             };
             self.active.insert(index);
-            if self.header.is_described() {
-                self.task_runs[index].begin_waiting(now);
-            }
+            self.task_runs[index].begin_waiting(now);
             again |= match self.prepare_start_files(now, log, index) {
                 StartFiles::Ready => {
                     !self.needs_cache_lookup(now, index) && self.wait_for_agent(now, log, index)

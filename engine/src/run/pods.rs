@@ -100,9 +100,8 @@ impl Run {
         let budget = &mut self.materials.budget;
         let charged = budget.size().saturating_sub(size_before);
         // Attempts with a cache lookup leave the queue before their Pods exist.
-        let is_allowed = self.header.has_rules_of_generation_16()
-            && self.pods.waiting < MAX_SIZE
-            && self.pods.released + charged <= MAX_RELEASED_SIZE;
+        let is_allowed =
+            self.pods.waiting < MAX_SIZE && self.pods.released + charged <= MAX_RELEASED_SIZE;
         if !is_allowed {
             return;
         }

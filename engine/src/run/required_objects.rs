@@ -1,10 +1,11 @@
 //! The check before a task starts: it gets the claims and the ServiceAccount that it names, or it
-//! ends without running. All runs of generation 18 pass it, however they were started.
+//! ends without running. All runs with the current rules pass it, however they were started.
 //!
 //! The check needs the shared claims and the parent run, which a run cannot see. The engine therefore
 //! makes it at the end of each command, for the attempts that have begun to wait for an agent.
 
 use tenon_tekton::names::claim_name;
+use tenon_tekton::pod::Pod;
 
 use super::Run;
 use crate::claims::{RunClaims, claim_key};
@@ -12,7 +13,7 @@ use crate::event_buffer::EventBuffer;
 use crate::shared::SharedClaims;
 use crate::taskrun::{AttemptPhase, Context, TaskRunOutcome, TaskRunOutcomeKind};
 use crate::wording::{describe_missing_claim, describe_missing_service_account};
-use crate::{AttemptId, CLAIM_SCOPE, Engine, RunId, Time, codes};
+use crate::{AttemptId, CLAIM_SCOPE, Engine, Rules, RunId, Time, codes};
 
 /// Tekton's reason for a TaskRun whose Pod is refused.
 const REFUSED_REASON: &str = "PodCreationFailed";
@@ -98,7 +99,7 @@ fn refusal(code: &str, text: &str) -> TaskRunOutcome {
 impl Run {
     /// Returns whether the engine checks the run's attempts. Kubernetes checks those of delegated runs.
     pub(crate) fn requires_objects(&self) -> bool {
-        self.header.has_rules_of_generation_18() && !self.materials.delegated
+        self.header.rules() == Rules::Current && !self.materials.delegated
     }
 
     /// Returns the ServiceAccount of a TaskRun if it neither exists nor has a connection.
@@ -136,7 +137,7 @@ impl Run {
             let text = describe_missing_service_account(account);
             return Err(refusal(codes::SERVICE_ACCOUNT_MISSING, &text));
         }
-        let accesses = self.task_runs[index].pod().map(|pod| self.claim_accesses(pod));
+        let accesses = self.task_runs[index].pod().map(Pod::claims_beside_clean_copies);
         let accesses = accesses.into_iter().flatten();
         let claims: Vec<_> = accesses.map(|(name, access)| (name.to_owned(), access)).collect();
         for (name, access) in claims {

@@ -20,7 +20,6 @@ use super::RunInputs;
 use super::child_pipelines::is_pipeline;
 use super::submit::Tasks;
 use crate::build_key::BuildDefinition;
-use crate::event_buffer::EventHeader;
 use crate::pipeline::{FailFast, PipelineState, PipelineTaskState};
 use crate::rerun::Rerun;
 use crate::resolved::{
@@ -63,13 +62,12 @@ pub(super) fn resolve_task(
 /// the Pipeline's labels and annotations to the PipelineRun. For an embedded Pipeline, returns the
 /// run's name and `None`.
 ///
-/// With `narrows_hosts`, the Pipeline's list of hosts also applies if the run has its own.
+/// The Pipeline's list of hosts also applies if the run has its own.
 pub(crate) fn resolve_pipeline<'a>(
     object: &mut PipelineRun,
     pipelines: &'a Pipelines,
     resolved: &BTreeMap<String, ResolvedReference>,
     budget: &Budget,
-    narrows_hosts: bool,
 ) -> Result<(String, Option<&'a PipelineSpec>), Rejection> {
     let name = object.metadata.name.clone();
     let namespace = object.metadata.namespace.clone();
@@ -110,9 +108,7 @@ pub(crate) fn resolve_pipeline<'a>(
             annotations.entry(key.clone()).or_insert_with(|| value.clone());
         }
     }
-    if narrows_hosts {
-        narrow_hosts(&mut metadata.annotations, &pipeline.metadata.annotations, budget)?;
-    }
+    narrow_hosts(&mut metadata.annotations, &pipeline.metadata.annotations, budget)?;
     let label = "tekton.dev/pipeline".to_owned();
     let found = pipeline.metadata.name.clone();
     metadata.labels.insert(label, found.clone());
@@ -161,7 +157,7 @@ pub(super) fn resolve(
     pipeline: &str,
     spec: &PipelineSpec,
     (tasks, pipelines): (&Tasks, &Pipelines),
-    (header, materials): (&EventHeader, &RunInputs),
+    materials: &RunInputs,
     rerun: Option<&Rerun>,
 ) -> Result<(), Rejection> {
     let budget = &materials.budget;
@@ -206,22 +202,12 @@ pub(super) fn resolve(
         );
         return Err(Rejection::user("PipelineValidationFailed", message));
     }
-    check_tasks(
-        &state.object,
-        original,
-        &spec,
-        &resolved,
-        &materials.flags,
-        header.pattern_syntax(),
-        budget,
-    )?;
+    check_tasks(&state.object, original, &spec, &resolved, &materials.flags, budget)?;
     let mut builds = BTreeMap::new();
-    if header.has_rules_of_generation_16() {
-        for task in original.tasks.iter().chain(&original.finally) {
-            let Some(found) = resolved.get(&task.name) else { continue };
-            let build = BuildDefinition::new((&state.object, original), task, found, materials)?;
-            builds.extend(build.map(|build| (task.name.as_str(), build)));
-        }
+    for task in original.tasks.iter().chain(&original.finally) {
+        let Some(found) = resolved.get(&task.name) else { continue };
+        let build = BuildDefinition::new((&state.object, original), task, found, materials)?;
+        builds.extend(build.map(|build| (task.name.as_str(), build)));
     }
     state.workspaces = workspaces;
     state.dag_len = spec.tasks.len();
@@ -240,10 +226,8 @@ pub(super) fn resolve(
         state.tasks.push(task);
     }
     state.init_counters();
-    if header.has_rules_of_generation_17() {
-        // On a Kubernetes cluster, only Tekton stops tasks.
-        state.fail_fast = FailFast::from_annotations(state)?.filter(|_| !materials.delegated);
-    }
+    // On a Kubernetes cluster, only Tekton stops tasks.
+    state.fail_fast = FailFast::from_annotations(state)?.filter(|_| !materials.delegated);
     Ok(())
 }
 

@@ -29,7 +29,7 @@ use crate::policy::RunPolicy;
 use crate::resolved::{ResolvedReference, task_run_reference};
 use crate::taskrun::TaskRunState;
 use crate::work::StopReason;
-use crate::{RunId, Time, TraceContext};
+use crate::{Rules, RunId, Time, TraceContext};
 
 pub(crate) type Tasks = BTreeMap<String, Task>;
 
@@ -116,13 +116,11 @@ impl Run {
             host_limits,
         } = submission;
         let budget = Budget::with_ceiling(ceiling);
-        let mut charged = budget.charge_size(ceiling.and(materials_size).unwrap_or(0));
-        if header.has_generation_15_limits() {
-            // The results of a rerun count three times, because its tasks store two copies.
-            charged = charged
-                .and_then(|()| budget.charge(&(&run, &step_actions, &service_accounts, &resolved)))
-                .and_then(|()| budget.charge_copies(&rerun, 3));
-        }
+        // The results of a rerun count three times, because its tasks store two copies.
+        let charged = budget
+            .charge_size(ceiling.and(materials_size).unwrap_or(0))
+            .and_then(|()| budget.charge(&(&run, &step_actions, &service_accounts, &resolved)))
+            .and_then(|()| budget.charge_copies(&rerun, 3));
         let refusal = refusal.or(charged.err().map(Rejection::from));
         let (policy, refusal) = match policy {
             Ok(policy) => (policy, refusal),
@@ -176,14 +174,12 @@ impl Run {
         let uid = earlier.map_or(&metadata.uid, |claims| &claims.uid);
         claims.add_initial_snapshots(&metadata.namespace, uid, workspaces);
         // For a delegated run, Kubernetes creates the claims that start empty.
-        if (header.has_generation_15_limits() || materials.policy.is_separate)
-            && !materials.delegated
-        {
+        if !materials.delegated {
             claims
                 .add_private(&metadata.namespace, &private_claim_names(metadata, uid, workspaces));
         }
         let mut awaited_claims = BTreeSet::new();
-        if header.has_rules_of_generation_18() && !materials.delegated {
+        if header.rules() == Rules::Current && !materials.delegated {
             let own = private_claim_names(metadata, uid, workspaces);
             awaited_claims = claims_of_parents(metadata, workspaces);
             // Only the rerun of a pull request continues with the earlier copies of shared claims.
@@ -301,17 +297,12 @@ fn submit_task_run(
         "TaskRunCancelled" => None,
         _ => refusal,
     };
-    if run.header.has_rules_of_generation_17() {
-        let budget = &run.materials.budget;
-        let narrowed =
-            narrow_hosts(&mut object.metadata.annotations, &resolved.annotations, budget);
-        refusal = refusal.or(narrowed.err().map(Rejection::from));
-    }
+    let budget = &run.materials.budget;
+    let narrowed = narrow_hosts(&mut object.metadata.annotations, &resolved.annotations, budget);
+    refusal = refusal.or(narrowed.err().map(Rejection::from));
     let mut state = TaskRunState::new(id, object, task, Arc::new(resolved), minutes);
     state.object.spec.status = String::new();
-    if run.header.has_warm_caches() {
-        state.prefer_own_paths(&run.header, None);
-    }
+    state.prefer_own_paths(None);
     let description = state.description.clone();
     let index = run.add_task_run(state);
     let mut event = run.run_event(Kind::RunStart, now);
@@ -390,8 +381,7 @@ fn submit_pipeline_run(
     state.cancel = mode;
     let mut description = None;
     let RunInputs { resolved, budget, .. } = &run.materials;
-    let narrows_hosts = run.header.has_rules_of_generation_17();
-    let found = resolve_pipeline(&mut state.object, pipelines, resolved, budget, narrows_hosts);
+    let found = resolve_pipeline(&mut state.object, pipelines, resolved, budget);
     let outcome = match found {
         Ok((name, referenced)) => {
             run.correct_main_branch_label(&mut state.object.metadata);
@@ -406,8 +396,7 @@ fn submit_pipeline_run(
             let outcome = match spec.filter(|_| runs) {
                 Some(spec) => {
                     let rerun = run.materials.rerun.as_ref();
-                    let of_run = (&run.header, &run.materials);
-                    resolve(&mut state, &name, spec, (tasks, pipelines), of_run, rerun)
+                    resolve(&mut state, &name, spec, (tasks, pipelines), &run.materials, rerun)
                 }
                 None => Ok(()),
             };
@@ -425,16 +414,12 @@ fn submit_pipeline_run(
         false => refusal.map_or(outcome, Err),
     };
     run.materials.library = ReferencedObjects::of(&state, (tasks, pipelines));
-    if run.header.has_generation_15_limits() {
-        // If this fails, the run ends before its first task.
-        let _ = run.materials.budget.charge(&run.materials.library);
-    }
+    // If this fails, the run ends before its first task.
+    let _ = run.materials.budget.charge(&run.materials.library);
     run.header.pipeline_run = Some(run.name.clone());
     run.task_runs.reserve(state.tasks.len());
-    if run.header.has_rules_of_generation_16() {
-        let counts = state.tasks.iter().map(|it| it.task.matrix.as_ref().map_or(1, matrix::count));
-        run.planned_task_runs = counts.fold(0, usize::saturating_add);
-    }
+    let counts = state.tasks.iter().map(|it| it.task.matrix.as_ref().map_or(1, matrix::count));
+    run.planned_task_runs = counts.fold(0, usize::saturating_add);
     run.pipeline = Some(state);
     let mut event = run.run_event(Kind::RunStart, now);
     event.description = description;

@@ -303,9 +303,7 @@ impl Run {
         // Users have already seen the metadata of the waiting run, so it must not change.
         let fetched = std::mem::replace(complete.run.metadata_mut(), held.run.metadata().clone());
         // The exception is a default of the namespace, which only applies if the Pipeline has no value.
-        if let Some(value) = fetched.annotations.get(SEPARATE_WORKSPACES)
-            && self.header.has_rules_of_generation_17()
-        {
+        if let Some(value) = fetched.annotations.get(SEPARATE_WORKSPACES) {
             let annotations = &mut complete.run.metadata_mut().annotations;
             annotations.entry(SEPARATE_WORKSPACES.to_owned()).or_insert_with(|| value.clone());
         }

@@ -26,7 +26,7 @@ impl Run {
     /// Continues a run that an earlier command has delayed.
     pub(crate) fn resume(&mut self, now: Time, log: &mut EventBuffer) {
         self.is_delayed = false;
-        if self.held.is_none() && self.header.has_generation_15_limits() {
+        if self.held.is_none() {
             self.advance(now, log);
         }
     }
@@ -68,7 +68,6 @@ impl Run {
         }
         work.extend(self.custom_work());
         // Agents must receive the run before its cancellation.
-        work.extend(self.cancellation_work());
     }
 
     /// Returns all attempts that are on an agent and have not ended, with the names of the agents.

@@ -1,4 +1,4 @@
-//! Decides which claim a name refers to in a run of generation 18. The decision holds for the rest of
+//! Decides which claim a name refers to in a run with the current rules. The decision holds for the rest of
 //! the run.
 //!
 //! | the name is that of | the run gets |

@@ -2,7 +2,7 @@
 //!
 //! If the snapshot of a claim is lost, its home may still have the files. Tasks therefore wait for
 //! this agent, which saves the claim again. The snapshot counts again if it returns earlier. Only the
-//! tasks of runs before generation 18 start with an empty directory while the agent is down.
+//! tasks of runs with the previous rules start with an empty directory while the agent is down.
 
 use std::collections::BTreeSet;
 
@@ -141,7 +141,6 @@ impl Engine {
         if let Some((Claim { home, owner: Some(owner), .. }, lost)) =
             claim.place.as_ref().zip(claim.lost.as_ref())
             && lost.may_be_at_home
-            && self.has_rules_of_generation_17(attempt.run)
         {
             warning += &format!(
                 "; agent {home} is down, and keeps its copy in runs/{owner}/claims/{name}"

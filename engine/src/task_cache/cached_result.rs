@@ -79,20 +79,19 @@ pub struct CachedResult {
     /// The bases of the snapshots in `workspaces`, by the names of the volumes.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) bases: BTreeMap<String, SnapshotBase>,
-    /// Whether the result comes from a run of generation 16 or later. No coordinator of the cluster
-    /// then has common limits for all namespaces, or expects all results in one stored list.
+    /// True for all new results. Without it, the previous release stores and evicts a result differently.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) has_namespace_limits: bool,
+    pub has_namespace_limits: bool,
     /// The IDs of the snapshots in `workspaces` whose files are lost.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub lost: BTreeSet<String>,
     /// `None` unless the task declares its inputs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub inputs: Option<InputsKey>,
-    /// The duration of the attempt that produced the result. `None` for runs without warm caches.
+    /// The duration of the attempt that produced the result. `None` in the results of early releases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub duration_ms: Option<i64>,
-    /// The task that produced the result. `None` for runs without warm caches.
+    /// The task that produced the result. `None` in the results of early releases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) traits: Option<Box<TaskTraits>>,
 }

@@ -23,8 +23,6 @@
 pub(crate) mod attempt_state;
 mod cached_result;
 mod check;
-mod common_limits;
-mod detection;
 mod inputs;
 mod limits;
 mod miss;
@@ -40,7 +38,7 @@ use serde::{Deserialize, Serialize};
 use crate::artifacts::SavedArtifact;
 use crate::event_buffer::EventBuffer;
 use crate::run::Run;
-use crate::{AttemptId, Engine, RunId, StateError, Time};
+use crate::{AttemptId, Engine, RunId, Time};
 use attempt_state::{AttemptCacheState, LookupState};
 pub use cached_result::{CachedResult, Snapshot};
 pub(crate) use cached_result::{MAX_RESULT_BYTES, SnapshotBase, image_digest, image_identities};
@@ -307,9 +305,8 @@ impl Engine {
             };
             let before = ticket.fingerprint.key.clone();
             let is_woken = ticket.lookup == LookupState::Waits;
-            let can_wait = is_woken || run.header.has_generation_15_limits();
             let is_busy = log.delays_runs || self.work.is_exhausted();
-            if can_wait && is_busy && !searched.contains(&id) {
+            if is_busy && !searched.contains(&id) {
                 if is_woken {
                     self.memo.waiting.entry(before).or_default().insert((id, index));
                 }
@@ -321,8 +318,7 @@ impl Engine {
             self.work.add(run, &budget);
             let asker = ((id, index), task_run.name());
             let advice = self.memo.decide_lookup(asker, ticket, found, now.max(run.latest()));
-            // Runs of older releases must replay with a separate limit for each lookup.
-            let continues = run.header.has_generation_15_limits() && !searched.insert(id);
+            let continues = !searched.insert(id);
             let spent = if continues { run.materials.budget.operations() } else { 0 };
             self.change(id, now, |run, now| {
                 // This only fails if the budget was exceeded before.
@@ -362,26 +358,6 @@ impl Engine {
     pub fn is_from_fork(&self, run: RunId) -> bool {
         let origin = self.runs.get(&run).and_then(|run| run.materials.origin.as_ref());
         origin.is_some_and(|origin| origin.from_fork)
-    }
-
-    /// See [`crate::Submission::has_generation_15_limits`].
-    pub fn has_generation_15_limits(&self, run: RunId) -> bool {
-        self.has_warm_caches(run)
-    }
-
-    /// Returns whether a run was submitted after all coordinators supported generation 16.
-    pub fn has_rules_of_generation_16(&self, run: RunId) -> bool {
-        self.runs.get(&run).is_some_and(|run| run.header.has_rules_of_generation_16())
-    }
-
-    /// Returns whether a run was submitted after all coordinators supported generation 17.
-    pub fn has_rules_of_generation_17(&self, run: RunId) -> bool {
-        self.runs.get(&run).is_some_and(|run| run.header.has_rules_of_generation_17())
-    }
-
-    /// Returns whether a run can use cached directories and declare inputs.
-    pub fn has_warm_caches(&self, run: RunId) -> bool {
-        self.runs.get(&run).is_some_and(|run| run.header.has_warm_caches())
     }
 
     /// Returns the image IDs, by image name, that produced the cached result for an attempt. An
@@ -431,34 +407,15 @@ impl Engine {
         self.memo.known = ResultTable::new(self.memo.known.limits, known);
     }
 
-    /// Serializes the cached results of runs before generation 16 as one list. Returns `None` if they
-    /// have not changed since the last call.
-    pub fn export_remembered(&mut self) -> Option<Vec<u8>> {
-        if !std::mem::take(&mut self.memo.known.is_list_changed) {
-            return None;
-        }
-        let listed = self.cached_results().filter(|result| !result.has_namespace_limits);
-        serde_json::to_vec(&listed.collect::<Vec<_>>()).ok()
-    }
-
-    /// Returns the key and the serialized value of each result of a later run that has changed since
+    /// Returns the key and the serialized value of each result that has changed since
     /// the last call. The value is `None` if the result was removed.
     pub fn export_changed_results(&mut self) -> Vec<(String, Option<Vec<u8>>)> {
         let keys = std::mem::take(&mut self.memo.known.changed_keys);
         let export = |key: String| {
-            let result = self.memo.known.get(&key).filter(|result| result.has_namespace_limits);
-            let json = result.and_then(|result| serde_json::to_vec(result).ok());
+            let json = self.memo.known.get(&key).and_then(|result| serde_json::to_vec(result).ok());
             (key, json)
         };
         keys.into_iter().map(export).collect()
-    }
-
-    /// Adds the list of cached results that another engine has exported.
-    pub fn import_remembered(&mut self, bytes: &[u8]) -> Result<(), StateError> {
-        let listed = serde_json::from_slice::<Vec<CachedResult>>(bytes);
-        let listed = listed.map_err(|error| StateError::Damaged(error.to_string()))?;
-        self.memo.known.load(listed);
-        Ok(())
     }
 }
 

@@ -26,6 +26,7 @@ use tenon_tekton::v1::{Param, ParamValue, TaskRun, TaskSpec, WorkspaceBinding};
 
 use super::inputs::has_files;
 use super::{CachedResult, HIDDEN_SECRET_MARK, TaskTraits};
+use crate::Rules;
 use crate::VerifiedOrigin;
 use crate::artifacts::{ArtifactSpec, has_artifacts_or_reports};
 use crate::claims::Files;
@@ -156,13 +157,13 @@ impl Run {
         if !has_inputs {
             self.replace_claims_with_snapshots(index, &mut pod, shared, &mut fingerprint)?;
         }
-        let traits = self.header.has_warm_caches().then(|| {
+        let traits = {
             let task = task_run.name_with_combination();
             let name = [self.header.namespace.as_str(), self.header.pipeline_name(), task.as_str()];
             let mut params = object.spec.params.clone();
             params.retain(|param| !ignored.contains(param.name.as_str()));
             TaskTraits::new(&name, &params, &pod)
-        });
+        };
         let template = object.spec.pod_template.as_ref().map(|_| &plan.template);
         // The result of such a task contains layers instead of whole snapshots.
         let private_paths =
@@ -187,21 +188,17 @@ impl Run {
         if let Some(paths) = task_run.cache_paths().ok().filter(|paths| !paths.is_empty()) {
             counts["cachePaths"] = json!(paths);
         }
-        if let Some(workspaces) = annotations.get(CLEAN_COPY)
-            && self.header.has_rules_of_generation_16()
-        {
+        if let Some(workspaces) = annotations.get(CLEAN_COPY) {
             counts["cleanCopy"] = json!(workspaces);
         }
         // A result without test reports must not satisfy a task that requires them.
-        if self.header.has_rules_of_generation_16()
-            && task_run.required_reports() != RequiredReports::None
-        {
+        if task_run.required_reports() != RequiredReports::None {
             let is_required = task_run.required_reports() == RequiredReports::Complete;
             let paths = task_run.object.metadata.annotations.get(TEST_REPORTS);
             counts["testReports"] = json!([paths, is_required]);
         }
         // With files or values that are not in the key, a cloned project could forge the result.
-        if let Some(project) = self.header.project().filter(|_| self.header.has_warm_caches())
+        if let Some(project) = self.header.project()
             && (counts.get("cachePaths").is_some() || !ignored.is_empty())
         {
             counts["project"] = json!(project);
@@ -213,7 +210,7 @@ impl Run {
                 annotations.get(TEST_REPORTS)
             ]);
         }
-        if self.header.has_rules_of_generation_18() && has_artifacts_or_reports(task_run) {
+        if self.header.rules() == Rules::Current && has_artifacts_or_reports(task_run) {
             counts["restoredOutputs"] = self.restored_outputs(task_run, has_inputs)?;
         }
         let has_cache_paths = counts.get("cachePaths").is_some();
@@ -233,8 +230,7 @@ impl Run {
         let main_scope = reader.and_then(VerifiedOrigin::main_cache_scope);
         fingerprint.main_key = main_scope.clone().map(key_in_scope);
         let project = self.header.project().map(str::to_owned);
-        fingerprint.traits =
-            traits.map(|it| Box::new(TaskTraits { project, scope, main_scope, ..it }));
+        fingerprint.traits = Some(Box::new(TaskTraits { project, scope, main_scope, ..traits }));
         Ok(fingerprint)
     }
 
@@ -276,8 +272,8 @@ impl Run {
         shared: &SharedClaims,
         fingerprint: &mut TaskFingerprint,
     ) -> Result<(), String> {
-        let writes: BTreeSet<String> = self
-            .claim_accesses(pod)
+        let writes: BTreeSet<String> = pod
+            .claims_beside_clean_copies()
             .into_iter()
             .filter(|(_, access)| access.writes)
             .map(|(name, _)| name.to_owned())

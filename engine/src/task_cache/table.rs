@@ -1,8 +1,7 @@
 //! The table of cached results with its indexes, and the choice of the results to evict.
 //!
 //! Each namespace has its own limits. If all namespaces together exceed a limit of the cluster, the
-//! fullest one loses results. These rules apply as soon as the table has a result of a run of
-//! generation 16. Until then, it must evict like the older releases ([`common_limits`]).
+//! fullest one loses results.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,7 +10,7 @@ use std::sync::Arc;
 use super::inputs::MAX_CANDIDATES;
 use super::limits::{Amounts, find_exceeded};
 use super::usage::Usage;
-use super::{CachedResult, TaskLimits, common_limits};
+use super::{CachedResult, TaskLimits};
 use crate::Time;
 
 /// The last use and the key of results. The least recently used one comes first.
@@ -32,12 +31,8 @@ pub(super) struct ResultTable {
     /// For each of the amounts, the namespaces in the order of their usage.
     rankings: [BTreeSet<(u128, String)>; 3],
     totals: Amounts,
-    /// The number of results with [`CachedResult::has_namespace_limits`].
-    with_namespace_limits: usize,
-    /// The keys of such results that have changed, and must be stored or deleted.
+    /// The keys of the results that have changed, and must be stored or deleted.
     pub changed_keys: BTreeSet<String>,
-    /// Whether one of the other results has changed. They are stored as one list.
-    pub is_list_changed: bool,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -58,15 +53,9 @@ impl ResultTable {
     /// Creates a table from stored results.
     pub fn new(limits: TaskLimits, results: impl IntoIterator<Item = CachedResult>) -> ResultTable {
         let mut table = ResultTable { limits, ..ResultTable::default() };
-        table.load(results);
+        results.into_iter().for_each(|result| table.insert(result));
+        table.changed_keys.clear();
         table
-    }
-
-    /// Adds stored results. Afterwards, the whole table counts as unchanged.
-    pub fn load(&mut self, results: impl IntoIterator<Item = CachedResult>) {
-        results.into_iter().for_each(|result| self.insert(result));
-        self.changed_keys.clear();
-        self.is_list_changed = false;
     }
 
     pub fn get(&self, key: &str) -> Option<&CachedResult> {
@@ -112,16 +101,8 @@ impl ResultTable {
 
     /// Adds a new result, and evicts the results that have expired or exceed a limit.
     pub fn add(&mut self, result: CachedResult) {
-        let now = result.stored;
-        if result.has_namespace_limits || self.with_namespace_limits > 0 {
-            self.remove_expired(now);
-            self.add_within_limits(result);
-            return;
-        }
-        self.insert(result);
-        for key in common_limits::find_evicted(&self.results, now) {
-            self.remove(&key);
-        }
+        self.remove_expired(result.stored);
+        self.add_within_limits(result);
     }
 
     fn add_within_limits(&mut self, mut result: CachedResult) {
@@ -216,13 +197,7 @@ impl ResultTable {
         if let Some(traits) = &result.traits {
             set_member(&mut self.by_task, (traits.task.clone(), key()), is_added);
         }
-        if result.has_namespace_limits {
-            self.changed_keys.insert(key());
-            let count = self.with_namespace_limits;
-            self.with_namespace_limits = if is_added { count + 1 } else { count - 1 };
-        } else {
-            self.is_list_changed = true;
-        }
+        self.changed_keys.insert(key());
 
         let name = &result.namespace;
         let namespace = self.namespaces.entry(name.clone()).or_default();

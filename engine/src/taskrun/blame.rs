@@ -3,7 +3,7 @@
 //! The status `failed` means that the user's code or pipeline is at fault. A fault of the machine
 //! moves the attempt to another agent, or ends it as `infrafailed`.
 
-use super::{Context, TaskRunOutcome, TaskRunOutcomeKind};
+use super::{TaskRunOutcome, TaskRunOutcomeKind};
 use crate::codes::{INFRA_NO_AGENT, INFRA_NO_STORE, INFRA_WORKSPACE_NOT_RESET};
 
 /// The codes of the problems with saving that the files themselves have. All other codes of the
@@ -60,15 +60,8 @@ impl Cause<'_> {
     }
 
     /// Returns the outcome of an attempt that ends for this reason.
-    pub(super) fn outcome(
-        self,
-        ctx: &Context<'_>,
-        reason: &str,
-        message: String,
-    ) -> TaskRunOutcome {
-        let is_always_known = matches!(self, Cause::Machine { .. });
-        let is_infra = self.consequence() != Consequence::Fail
-            && (is_always_known || ctx.header.has_rules_of_generation_17());
+    pub(super) fn outcome(self, reason: &str, message: String) -> TaskRunOutcome {
+        let is_infra = self.consequence() != Consequence::Fail;
         let kind = if is_infra { TaskRunOutcomeKind::Infra } else { TaskRunOutcomeKind::Failed };
         TaskRunOutcome { kind, reason: reason.to_owned(), message }
     }

@@ -16,7 +16,7 @@ use crate::task_cache::{
     CacheMode, CacheStatus, CacheUse, CachedResult, HIDDEN_SECRET_MARK, InputsKey,
     MAX_RESULT_BYTES, Snapshot, SnapshotBase, image_digest, image_identities,
 };
-use crate::{Time, codes};
+use crate::{Rules, Time, codes};
 
 /// The annotation of a TaskRun that shows whether it used the cache of task results.
 const STATUS: &str = "tenon.dev/cache-status";
@@ -153,14 +153,10 @@ impl TaskRunState {
         time: Time,
         known: &CachedResult,
     ) -> AttemptChange {
-        let has_limits = ctx.header.has_generation_15_limits();
         for step in &mut self.attempt.steps {
             let mut end = known.steps.iter().find(|end| end.step == step.name).cloned();
-            match &mut end {
-                Some(end) if has_limits => super::results::charge_step_end(end, ctx),
-                // Runs of older releases must replay with only this charge.
-                Some(end) => _ = super::results::charge_artifacts(end, &ctx.materials.budget),
-                None => {}
+            if let Some(end) = &mut end {
+                super::results::charge_step_end(end, ctx);
             }
             step.end = end.map(|end| (time, end));
         }
@@ -169,16 +165,13 @@ impl TaskRunState {
         {
             self.attempt.tests = Some(tests.clone());
         }
-        if let Err(exceeded) = ctx.materials.budget.check()
-            && has_limits
-        {
+        if let Err(exceeded) = ctx.materials.budget.check() {
             return self.conclude(ctx, time, TaskRunOutcome::limit_exceeded(exceeded));
         }
         let own_ms = self.attempt.agent_start.map_or(0, |start| (time.0 - start.0).max(0));
-        let original_ms = known.duration_ms.filter(|_| ctx.header.has_warm_caches());
         self.record_cache_use(CacheUse {
             source_run: Some(known.run),
-            saved_ms: original_ms.map(|original_ms| (original_ms - own_ms).max(0)),
+            saved_ms: known.duration_ms.map(|original_ms| (original_ms - own_ms).max(0)),
             ..CacheUse::new(CacheStatus::Hit, Some(known.key.clone()))
         });
         let CachedResult { task_run, run, .. } = known;
@@ -217,9 +210,7 @@ impl TaskRunState {
         }
         let made = match verdict.kind {
             TaskRunOutcomeKind::Succeeded => self.new_cache_entry(ctx, duration_ms),
-            _ if verdict.is_about_unsaved_files() && ctx.header.has_rules_of_generation_16() => {
-                return;
-            }
+            _ if verdict.is_about_unsaved_files() => return,
             // A forgotten input is a likely cause.
             TaskRunOutcomeKind::Failed if ticket.inputs.is_some() => {
                 Err(format!("the task failed, and only sees the files that {INPUTS} lists"))
@@ -283,9 +274,7 @@ impl TaskRunState {
     fn new_cache_entry(&self, ctx: &Context<'_>, duration_ms: i64) -> Result<CachedResult, String> {
         let ticket = self.memo.as_ref().ok_or("the cache was not searched for the task")?;
         let mut ends = self.attempt.steps.iter().filter_map(|step| step.end.as_ref());
-        if let Some((_, failed)) = ends.find(|(_, end)| end.exit_code != 0)
-            && ctx.header.has_rules_of_generation_16()
-        {
+        if let Some((_, failed)) = ends.find(|(_, end)| end.exit_code != 0) {
             return Err(format!("step {} has failed", failed.step));
         }
         let (workspaces, inputs) = self.cached_files(ticket)?;
@@ -303,7 +292,7 @@ impl TaskRunState {
         let steps: Vec<StepEnd> = steps.collect();
         let mut text = serde_json::to_string(&steps).map_err(|error| error.to_string())?;
         // With declared inputs, the agent stores the reports together with the files.
-        let has_reports = inputs.is_none() && ctx.header.has_rules_of_generation_18();
+        let has_reports = inputs.is_none() && ctx.header.rules() == Rules::Current;
         let tests = self.attempt.tests.clone().filter(|_| has_reports);
         if tests.is_some() || !ticket.artifacts.is_empty() {
             text += &json!([tests, ticket.artifacts]).to_string();
@@ -321,9 +310,8 @@ impl TaskRunState {
             key = hash(&["inputs", &key, &inputs.digest, &identities], 32);
             bytes += json!(workspaces).to_string().len() as u64;
         }
-        let has_namespace_limits = ctx.header.has_rules_of_generation_16();
         // The snapshots of a task with declared inputs contain only its changes.
-        let has_bases = has_namespace_limits && inputs.is_none();
+        let has_bases = inputs.is_none();
         Ok(CachedResult {
             key,
             namespace: ctx.header.namespace.clone(),
@@ -342,10 +330,10 @@ impl TaskRunState {
             artifacts: ticket.artifacts.clone(),
             tests,
             bases: if has_bases { self.snapshot_bases(ticket) } else { BTreeMap::new() },
-            has_namespace_limits,
+            has_namespace_limits: true,
             lost: std::collections::BTreeSet::new(),
             inputs,
-            duration_ms: ctx.header.has_warm_caches().then_some(duration_ms),
+            duration_ms: Some(duration_ms),
             traits: ticket.fingerprint.traits.clone(),
         })
     }

@@ -55,9 +55,7 @@ impl TaskRunState {
         }
         match super::plan::plan_pod(self, ctx) {
             Ok(mut plan) => {
-                if ctx.header.has_rules_of_generation_16() {
-                    self.resolve_report_paths(&mut plan.pod, &ctx.materials.budget);
-                }
+                self.resolve_report_paths(&mut plan.pod, &ctx.materials.budget);
                 let attempt = &mut self.attempt;
                 let priority = ctx.materials.policy.priority;
                 let requirements = requirements_of(&plan, priority);
@@ -128,7 +126,7 @@ impl TaskRunState {
         let reason = *self.attempt.stopping.get_or_insert(reason);
         match self.attempt.phase {
             AttemptPhase::Queued | AttemptPhase::Waiting if self.followed.is_none() => {
-                let verdict = self.blame_wait(ctx, self.stopped_verdict(reason));
+                let verdict = self.blame_wait(self.stopped_verdict(reason));
                 self.conclude(ctx, ctx.now, verdict)
             }
             _ => AttemptChange::None,
@@ -137,13 +135,13 @@ impl TaskRunState {
 
     /// Adds the cause to a timeout if the cluster could not start the attempt. The task's own timeout
     /// then becomes an infrastructure failure.
-    fn blame_wait(&self, ctx: &Context<'_>, verdict: TaskRunOutcome) -> TaskRunOutcome {
+    fn blame_wait(&self, verdict: TaskRunOutcome) -> TaskRunOutcome {
         let is_timeout = verdict.kind.event_status() == Status::Timeout;
         let Some(waits) = self.attempt.waits.as_ref().filter(|_| is_timeout) else {
             return verdict;
         };
         let message = format!("{} (it was still waiting: {})", verdict.message, waits.message);
-        let blamed = Cause::Wait(&waits.reason).outcome(ctx, &verdict.reason, message);
+        let blamed = Cause::Wait(&waits.reason).outcome(&verdict.reason, message);
         match (blamed.kind, verdict.kind) {
             (TaskRunOutcomeKind::Infra, TaskRunOutcomeKind::TimedOut) => blamed,
             (TaskRunOutcomeKind::Infra, kind) => TaskRunOutcome { kind, ..blamed },
@@ -210,7 +208,7 @@ impl TaskRunState {
             (None, Outcome::Refused { reason, message }) => {
                 let is_unsaved = reason == ARTIFACT_REASON;
                 let cause = if is_unsaved { Cause::UnsavedFiles(&message) } else { Cause::Refusal };
-                cause.outcome(ctx, verdict::refused_reason(&reason), message.clone())
+                cause.outcome(verdict::refused_reason(&reason), message.clone())
             }
         };
         self.conclude(ctx, time, verdict)
@@ -226,17 +224,16 @@ impl TaskRunState {
         if has_succeeded {
             return self.missing_results_verdict().unwrap_or(verdict);
         }
-        if ctx.header.has_rules_of_generation_17()
-            && self.attempt.hosts.as_ref().is_none_or(|hosts| hosts.refused.is_empty())
+        if self.attempt.hosts.as_ref().is_none_or(|hosts| hosts.refused.is_empty())
             && verdict::has_unreachable_server(self, &verdict)
         {
             let message = format!(
                 "{}; the Git server cannot be reached, see the step's log",
                 verdict.message
             );
-            return Cause::UnreachableServer.outcome(ctx, &verdict.reason, message);
+            return Cause::UnreachableServer.outcome(&verdict.reason, message);
         }
-        Cause::Steps.outcome(ctx, &verdict.reason, verdict.message)
+        Cause::Steps.outcome(&verdict.reason, verdict.message)
     }
 
     /// Returns whether the agent has stopped the attempt because of its timeout. The agent measures
@@ -282,7 +279,7 @@ impl TaskRunState {
             _ => Cause::Machine { placement: self.attempt.placement },
         };
         if cause.consequence() != Consequence::Move {
-            let verdict = cause.outcome(ctx, reason, message.to_owned());
+            let verdict = cause.outcome(reason, message.to_owned());
             return self.conclude(ctx, time, verdict);
         }
         self.close_steps_if_announced(ctx, time, Status::InfraFailed, reason);
@@ -295,9 +292,7 @@ impl TaskRunState {
         event.hosts = self.attempt.hosts.take();
         ctx.log.push(ctx.header, event);
         self.attempt.phase = AttemptPhase::Waiting;
-        if ctx.header.is_described() {
-            self.begin_waiting(ctx.now);
-        }
+        self.begin_waiting(ctx.now);
         let pause = usize::try_from(self.attempt.placement - 1)
             .ok()
             .and_then(|n| REPLACEMENT_BACKOFF_MS.get(n));
@@ -330,19 +325,16 @@ impl TaskRunState {
         time: Time,
         verdict: TaskRunOutcome,
     ) -> AttemptChange {
-        let verdict = self.require_saved_files(ctx, verdict);
+        let verdict = self.require_saved_files(verdict);
         let verdict = self.name_refused_hosts(verdict);
-        let charged = ctx.materials.charge_message(ctx.header, &verdict.message);
+        let charged = ctx.materials.charge_message(&verdict.message);
         let verdict = charged.map_or_else(TaskRunOutcome::limit_exceeded, |()| verdict);
-        // An attempt that was never on an agent has no `task-start` event yet. It is created now.
-        let was_given = self.attempt.announced || self.attempt.agent.is_some();
-        let began = self.attempt.agent_start.or(self.attempt.start.filter(|_| was_given));
-        // If `queuedMs` shows the wait, it must not count as time on the agent too.
-        let began = if ctx.header.is_described() { self.attempt.agent_start } else { began };
-        let began = began.unwrap_or(time);
+        // `queuedMs` shows the wait, so it does not count as time on the agent.
+        let began = self.attempt.agent_start.unwrap_or(time);
         let time = Time(time.0.max(began.0));
         let status = verdict.kind.event_status();
         self.close_steps_if_announced(ctx, time, status, &verdict.reason);
+        // An attempt that was never on an agent has no `task-start` event yet.
         self.push_task_start(ctx, began);
         // The status of each earlier attempt stays in the run, and its events repeat these fields.
         let repeated = (&self.description, &self.display_name, &self.matrix);
@@ -414,7 +406,7 @@ impl TaskRunState {
     /// but not cancelled tasks. Infrastructure failures are handled in
     /// [`TaskRunState::handle_infrastructure_failure`].
     fn may_retry(&self, ctx: &Context<'_>, verdict: &TaskRunOutcome) -> bool {
-        if ctx.materials.delegated && ctx.header.has_rules_of_generation_16() {
+        if ctx.materials.delegated {
             return self.tekton_verdict().is_some_and(|verdict| verdict.is_retried);
         }
         let budget = usize::try_from(self.object.spec.retries).unwrap_or(0);

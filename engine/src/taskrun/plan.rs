@@ -20,14 +20,12 @@ const MAX_NAME_BYTES: usize = 253;
 pub(super) fn plan_pod(task_run: &TaskRunState, ctx: &Context<'_>) -> Result<Plan, Rejection> {
     let retry_count = task_run.retries_status.len();
     let plan = plan_of(&task_run.object, &task_run.resolved, retry_count, ctx.materials)
-        .map_err(|rejection| add_hint(rejection, ctx))?;
+        .map_err(add_hint)?;
     let sidecars = plan.pod.sidecars.iter().map(|sidecar| ("sidecar", &sidecar.name));
     let claims =
         plan.pod.volumes.iter().filter_map(|volume| volume.persistent_volume_claim.as_ref());
     let mut names = sidecars.chain(claims.map(|claim| ("claim", &claim.claim_name)));
-    if ctx.header.has_generation_15_limits()
-        && let Some((kind, _)) = names.find(|(_, name)| name.len() > MAX_NAME_BYTES)
-    {
+    if let Some((kind, _)) = names.find(|(_, name)| name.len() > MAX_NAME_BYTES) {
         let message = format!("the name of a {kind} exceeds the limit of {MAX_NAME_BYTES} bytes");
         return Err(Rejection::new(LIMIT_EXCEEDED, message));
     }
@@ -41,18 +39,17 @@ pub(super) fn check_pod(task_run: &TaskRunState, ctx: &Context<'_>) -> Result<()
     let budget = ctx.materials.budget.clone();
     let TaskRunState { object, resolved, .. } = task_run;
     let checked = plan_within(object, resolved, retry_count, ctx.materials, &budget);
-    // Runs of older releases have no ceiling, and must replay without this charge.
-    if checked.is_err() && budget.ceiling().is_some() {
+    if checked.is_err() {
         let spent = budget.operations().saturating_sub(ctx.materials.budget.operations());
         // The copy had room for these operations.
         let _ = ctx.materials.budget.charge_operations(spent);
     }
-    checked.map(drop).map_err(|rejection| add_hint(rejection, ctx))
+    checked.map(drop).map_err(add_hint)
 }
 
-/// Appends to Tekton's message how to allow several claims. Older runs cannot have that flag.
-fn add_hint(mut rejection: Rejection, ctx: &Context<'_>) -> Rejection {
-    if rejection.message.ends_with(SEVERAL_CLAIMS) && ctx.header.has_rules_of_generation_17() {
+/// Appends to Tekton's message how to allow several claims.
+fn add_hint(mut rejection: Rejection) -> Rejection {
+    if rejection.message.ends_with(SEVERAL_CLAIMS) {
         rejection.message = format!("{}; {SEVERAL_CLAIMS_HINT}", rejection.message);
     }
     rejection

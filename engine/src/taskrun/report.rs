@@ -41,7 +41,7 @@ impl TaskRunState {
                 AttemptChange::None
             }
             Report::ArtifactsSaved { time, artifacts, duration_ms } => {
-                self.record_unsaved_artifact(ctx, &artifacts);
+                self.record_unsaved_artifact(&artifacts);
                 if let Some(duration_ms) = duration_ms {
                     self.record_upload(time, duration_ms.into(), &artifacts);
                 }
@@ -99,11 +99,7 @@ impl TaskRunState {
                 }
                 AttemptChange::None
             }
-            Report::Prepared { mut prepared, .. } => {
-                if !ctx.header.is_described() {
-                    // An older coordinator would store the event without this key.
-                    prepared.pulls.iter_mut().for_each(|pull| pull.failed = false);
-                }
+            Report::Prepared { prepared, .. } => {
                 self.attempt.prepared = Some(prepared);
                 AttemptChange::None
             }
@@ -115,12 +111,7 @@ impl TaskRunState {
                 self.attempt.hosts = Some(hosts);
                 AttemptChange::None
             }
-            Report::Tested { mut tests, .. } => {
-                // Older coordinators do not know these fields.
-                if !ctx.header.has_rules_of_generation_16() {
-                    tests.passed_hashes.clear();
-                    tests.incomplete = false;
-                }
+            Report::Tested { tests, .. } => {
                 self.attempt.tests = Some(tests);
                 AttemptChange::None
             }
@@ -178,8 +169,7 @@ impl TaskRunState {
         let step = &self.attempt.steps[index];
         let mut event = self.event(ctx.header, kind, time);
         event.step = Some(step.name.clone());
-        let is_limited = kind == Kind::StepLog && ctx.header.has_generation_15_limits();
-        let limit = if is_limited { MAX_OUTPUT_DISPLAY_NAME_BYTES } else { usize::MAX };
+        let limit = if kind == Kind::StepLog { MAX_OUTPUT_DISPLAY_NAME_BYTES } else { usize::MAX };
         let name = step.display_name.as_ref();
         event.display_name = name.map(|name| name[..name.floor_char_boundary(limit)].to_owned());
         event.span_id = Some(step.span_id.clone());
@@ -249,10 +239,10 @@ impl TaskRunState {
         event.status = Some(status);
         event.reason = Some(end.ending.as_str().to_owned());
         event.message = crate::event_buffer::non_empty(&end.message);
-        event.exit_code = ctx.header.if_known(has_exit_code, end.exit_code);
-        event.duration_ms = ctx.header.if_known(has_begun, (time.0 - began.0).max(0));
+        event.exit_code = has_exit_code.then_some(end.exit_code);
+        event.duration_ms = has_begun.then(|| (time.0 - began.0).max(0));
         event.usage = end.usage.and_then(ResourceUsage::known);
-        record_image(ctx, &mut event, &end.image_id, &mut end.image_fingerprint);
+        event.image_id = crate::event_buffer::non_empty(&end.image_id);
         self.attempt.steps[index].end = Some((time, end));
         ctx.log.push(ctx.header, event);
     }
@@ -289,8 +279,7 @@ impl TaskRunState {
             let mut event = self.step_event(ctx, Kind::StepEnd, time, index);
             event.status = Some(status);
             event.reason = crate::event_buffer::non_empty(why);
-            event.exit_code = ctx.header.if_known(false, 1);
-            event.duration_ms = ctx.header.if_known(started.is_some(), duration);
+            event.duration_ms = started.map(|_| duration);
             ctx.log.push(ctx.header, event);
         }
         for index in 0..self.attempt.sidecars.len() {
@@ -322,11 +311,10 @@ impl TaskRunState {
         event.status = Some(Status::Succeeded);
         let is_interrupted =
             matches!(status, Status::InfraFailed | Status::Timeout | Status::Cancelled);
-        if is_interrupted && ctx.header.has_rules_of_generation_17() {
+        if is_interrupted {
             event.status = Some(status);
             event.reason = crate::event_buffer::non_empty(why);
         }
-        event.exit_code = ctx.header.if_known(false, 0);
         event.duration_ms = Some((time.0 - began.0).max(0));
         ctx.log.push(ctx.header, event);
     }
@@ -372,7 +360,7 @@ impl TaskRunState {
         &mut self,
         ctx: &mut Context<'_>,
         index: usize,
-        mut end: SidecarEnd,
+        end: SidecarEnd,
         usage: Option<ResourceUsage>,
     ) {
         if self.attempt.sidecars[index].end.is_some() {
@@ -388,23 +376,8 @@ impl TaskRunState {
         event.exit_code = Some(end.exit_code);
         event.duration_ms = Some((time.0 - began.0).max(0));
         event.usage = usage.and_then(|usage| self.record_sidecar_usage(usage));
-        record_image(ctx, &mut event, &end.image_id, &mut end.image_fingerprint);
+        event.image_id = crate::event_buffer::non_empty(&end.image_id);
         self.attempt.sidecars[index].end = Some(end);
         ctx.log.push(ctx.header, event);
-    }
-}
-
-/// Adds the image ID to the event about the end of a container. Coordinators before generation 17
-/// know neither this key nor the fingerprint, so their runs get neither.
-fn record_image(
-    ctx: &Context<'_>,
-    event: &mut crate::event::Event,
-    id: &str,
-    fingerprint: &mut String,
-) {
-    if ctx.header.has_rules_of_generation_17() {
-        event.image_id = crate::event_buffer::non_empty(id);
-    } else {
-        fingerprint.clear();
     }
 }

@@ -47,19 +47,16 @@ pub(super) fn charge_step_end(end: &mut StepEnd, ctx: &super::Context<'_>) {
     if charge_artifacts(end, budget).is_err() {
         end.artifacts = None;
     }
-    let has_limits = ctx.header.has_generation_15_limits();
-    if let Some(files) = end.artifacts.as_mut().filter(|_| has_limits) {
+    if let Some(files) = &mut end.artifacts {
         // Each status parses the files again, so they must not contain uncharged objects.
         files.step = Artifacts::normalize(&files.step);
         files.task = Artifacts::normalize(&files.task);
     }
-    if charge_results(end, budget).is_err()
-        || (has_limits && charge_escapes_and_entries(end, budget).is_err())
-    {
+    if charge_results(end, budget).is_err() || charge_escapes_and_entries(end, budget).is_err() {
         end.task_results.clear();
         end.step_results.clear();
     }
-    if has_limits && !end.message.is_empty() && budget.charge_size(end.message.len()).is_err() {
+    if !end.message.is_empty() && budget.charge_size(end.message.len()).is_err() {
         end.message.clear();
     }
 }

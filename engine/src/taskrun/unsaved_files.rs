@@ -1,7 +1,7 @@
 //! Ends an attempt whose steps have succeeded, but whose artifacts or workspaces were not saved.
 
 use super::blame::Cause;
-use super::{Context, TaskRunOutcome, TaskRunOutcomeKind, TaskRunState};
+use super::{TaskRunOutcome, TaskRunOutcomeKind, TaskRunState};
 use crate::artifacts::SavedArtifact;
 use crate::codes;
 use crate::report::{MAX_MESSAGE_BYTES, truncate};
@@ -22,8 +22,8 @@ impl TaskRunOutcome {
 
 impl TaskRunState {
     /// Records the first artifact that could not be saved, for the outcome of the attempt.
-    pub(super) fn record_unsaved_artifact(&mut self, ctx: &Context<'_>, all: &[SavedArtifact]) {
-        if !ctx.header.has_rules_of_generation_16() || self.attempt.unsaved_artifact.is_some() {
+    pub(super) fn record_unsaved_artifact(&mut self, all: &[SavedArtifact]) {
+        if self.attempt.unsaved_artifact.is_some() {
             return;
         }
         let mut unsaved = all.iter().filter(|artifact| artifact.snapshot.is_none());
@@ -35,13 +35,8 @@ impl TaskRunState {
     }
 
     /// Turns a success into a failure if files of the attempt were not saved.
-    pub(super) fn require_saved_files(
-        &self,
-        ctx: &Context<'_>,
-        verdict: TaskRunOutcome,
-    ) -> TaskRunOutcome {
-        if verdict.kind != TaskRunOutcomeKind::Succeeded || !ctx.header.has_rules_of_generation_16()
-        {
+    pub(super) fn require_saved_files(&self, verdict: TaskRunOutcome) -> TaskRunOutcome {
+        if verdict.kind != TaskRunOutcomeKind::Succeeded {
             return verdict;
         }
         let mut unsaved = self.attempt.workspaces.iter().filter(|used| used.saved.is_none());
@@ -53,14 +48,14 @@ impl TaskRunState {
             (None, None) => return verdict,
         };
         let is_cancelled = self.attempt.stopping == Some(StopReason::Cancelled);
-        if is_cancelled && ctx.header.has_rules_of_generation_17() {
+        if is_cancelled {
             return self.stopped_verdict(StopReason::Cancelled);
         }
         let message = format!(
             "{cause}; the steps have succeeded, so fix this problem and repeat the task with \
              `tenon runs rerun` [{code}]"
         );
-        Cause::UnsavedFiles(&cause).outcome(ctx, reason, message)
+        Cause::UnsavedFiles(&cause).outcome(reason, message)
     }
 }
 

@@ -42,7 +42,7 @@ fn a_lost_claim_stays_on_its_agent_until_it_is_saved_again() {
 #[test]
 fn a_lost_claim_starts_empty_in_generation_17_if_its_agent_is_down() {
     let mut test = lose_claim();
-    test.submit_with_generation_17(3);
+    test.submit_with_previous_rules(3);
     test.engine.bind_lost_claims(|agent| agent != "x");
     assert!(!test.place(2, "y") && test.place(3, "y"));
     test.engine.bind_lost_claims(|_| true);

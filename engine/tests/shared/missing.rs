@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use tenon_engine::{Command, Submission};
 
 use super::{ClaimTest, NOW, build, id};
-use crate::sim::{pipeline_run, with_generation};
+use crate::sim::{pipeline_run, with_previous_rules};
 
 impl ClaimTest {
     /// Assigns the next attempt of run 1 to an agent, and returns the reasons of its warnings.
@@ -19,7 +19,7 @@ impl ClaimTest {
 
     fn start(&mut self, mut submission: Submission) {
         submission.run_id = id(1);
-        let submission = with_generation(17, submission);
+        let submission = with_previous_rules(submission);
         self.engine.apply(Command::Submit { time: NOW, submission: Box::new(submission) });
     }
 }

@@ -12,7 +12,6 @@ use crate::api_token::ApiToken;
 use crate::certificate::Subject;
 use crate::people::{PendingLogin, PeopleChange, Person};
 use crate::pools::{PoolChange, Pools, is_pool_serial};
-use crate::role::Role;
 use crate::token::SecretHash;
 use crate::{Millis, codes};
 
@@ -221,43 +220,6 @@ pub enum ChangeError {
     /// No agent with this name has a certificate.
     #[error("no agent with this name has a certificate")]
     UnknownAgent,
-}
-
-impl Change {
-    /// Returns true if the change adds a token with the role `executor`, which older releases do
-    /// not support.
-    pub fn grants_executor_role(&self) -> bool {
-        matches!(self, Change::AddToken(_, token) if token.grant.role == Role::Executor)
-    }
-
-    /// Returns true if the change adds a token with the role `metrics`, `backup` or `join`, which
-    /// older releases do not support.
-    pub fn is_about_narrow_roles(&self) -> bool {
-        matches!(self, Change::AddToken(_, token) if token.grant.role.is_of_cluster())
-    }
-
-    /// Returns true if coordinators without support for single sign-on cannot apply this change.
-    /// This includes adding a token with several grants.
-    pub fn needs_sign_in_support(&self) -> bool {
-        match self {
-            Change::AddToken(_, token) => {
-                token.owner.is_some() || !token.additional_grants.is_empty()
-            }
-            change => matches!(change, Change::People(_)),
-        }
-    }
-
-    /// Returns true if the change limits the lifetime of a confirmed login. Older releases would
-    /// ignore the limit.
-    pub fn limits_login(&self) -> bool {
-        matches!(self, Change::People(PeopleChange::ConfirmLogin { not_after: Some(_), .. }))
-    }
-
-    /// Returns true if the change adds a session token. Older releases do not support this: they
-    /// would not revoke the session together with the API token that created it.
-    pub fn adds_session_token(&self) -> bool {
-        matches!(self, Change::AddToken(_, token) if token.parent.is_some())
-    }
 }
 
 impl ChangeError {

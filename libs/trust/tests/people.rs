@@ -126,7 +126,6 @@ fn a_confirmation_of_an_older_release_can_be_read() {
     let stored = r#"{"ConfirmLogin":{"code":"C","token":"cli","person":"ann"}}"#;
     let change: PeopleChange = serde_json::from_str(stored).unwrap();
     assert_eq!(serde_json::to_string(&change).unwrap(), stored);
-    assert!(!Change::People(change).limits_login());
 }
 
 #[test]
@@ -138,5 +137,4 @@ fn tokens_with_one_grant_keep_their_stored_format() {
     let token: ApiToken = serde_json::from_str(&stored).unwrap();
     assert_eq!(token.grants().to_string(), "submitter:web");
     assert_eq!(serde_json::to_string(&token).unwrap(), stored);
-    assert!(!Change::AddToken("id".to_owned(), token).needs_sign_in_support());
 }

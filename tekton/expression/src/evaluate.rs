@@ -7,7 +7,7 @@
 use crate::functions::{call_function, call_method};
 use crate::tokens::Token;
 use crate::value::{Failure, Value, apply_operator, no_overload_error};
-use crate::{PatternSyntax, PositionedError, pattern};
+use crate::{PositionedError, pattern};
 
 /// The maximum depth of nested brackets in an expression.
 const MAX_DEPTH: usize = 64;
@@ -23,14 +23,13 @@ pub struct Parser<'t> {
     bound: Vec<(&'t str, Value)>,
     depth: usize,
     work: usize,
-    syntax: PatternSyntax,
 }
 
 type Result<T> = std::result::Result<T, PositionedError>;
 
 impl<'t> Parser<'t> {
-    pub fn new(tokens: &'t [(Token, usize)], syntax: PatternSyntax) -> Self {
-        Parser { tokens, next: 0, bound: Vec::new(), depth: 0, work: 0, syntax }
+    pub fn new(tokens: &'t [(Token, usize)]) -> Self {
+        Parser { tokens, next: 0, bound: Vec::new(), depth: 0, work: 0 }
     }
 
     /// Returns the cost of the evaluation so far.
@@ -268,7 +267,7 @@ impl<'t> Parser<'t> {
             let values = self.parse_list(")")?;
             self.add_cost(values.iter().map(Value::weight).sum())?;
             if let ("matches", [Value::Text(text), Value::Text(pattern)]) = (name, &values[..]) {
-                return pattern::matches(text, pattern, self.syntax, |cost| self.add_cost(cost));
+                return pattern::matches(text, pattern, |cost| self.add_cost(cost));
             }
             return call_function(at, name, &values);
         }
@@ -306,9 +305,7 @@ impl<'t> Parser<'t> {
                         self.add_cost(value.weight())?;
                         match (name.as_str(), &value, &values[..]) {
                             ("matches", Value::Text(text), [Value::Text(pattern)]) => {
-                                pattern::matches(text, pattern, self.syntax, |cost| {
-                                    self.add_cost(cost)
-                                })?
+                                pattern::matches(text, pattern, |cost| self.add_cost(cost))?
                             }
                             _ => call_method(at, name, &value, &values)?,
                         }

@@ -21,8 +21,6 @@ mod value;
 
 use std::fmt;
 
-pub use pattern::PatternSyntax;
-
 use evaluate::Parser;
 use value::{Failure, Value};
 
@@ -54,7 +52,7 @@ impl std::error::Error for Error {}
 /// # Errors
 /// Returns the position and a description of the first error.
 pub fn check(text: &str) -> Result<(), Error> {
-    evaluate(text, PatternSyntax::Rust, &mut 0).map(|_| ())
+    evaluate(text, &mut 0).map(|_| ())
 }
 
 /// Returns whether the value of an expression is `true`.
@@ -63,14 +61,14 @@ pub fn check(text: &str) -> Result<(), Error> {
 /// Returns an error if the expression is invalid, if its evaluation fails, or if its value is not a
 /// boolean.
 pub fn is_true(text: &str) -> Result<bool, Error> {
-    is_true_with_cost(text, PatternSyntax::Go).0
+    is_true_with_cost(text).0
 }
 
 /// Evaluates an expression like [`is_true`], and also returns the cost of the evaluation. Callers
 /// that evaluate many expressions limit the sum of these costs.
-pub fn is_true_with_cost(text: &str, syntax: PatternSyntax) -> (Result<bool, Error>, usize) {
+pub fn is_true_with_cost(text: &str) -> (Result<bool, Error>, usize) {
     let mut cost = 0;
-    let result = evaluate(text, syntax, &mut cost).and_then(|value| match value {
+    let result = evaluate(text, &mut cost).and_then(|value| match value {
         Value::Bool(answer) => Ok(answer),
         Value::Failed(Failure::NoSuchKey(why) | Failure::Other(why)) => Err(Error::Failed(why)),
         _ => Err(Error::Failed(format!("the CEL expression {text} is not evaluated to a boolean"))),
@@ -86,7 +84,7 @@ struct PositionedError {
     why: String,
 }
 
-fn evaluate(text: &str, syntax: PatternSyntax, cost: &mut usize) -> Result<Value, Error> {
+fn evaluate(text: &str, cost: &mut usize) -> Result<Value, Error> {
     let length = text.chars().count();
     if length > MAX_LENGTH {
         let why =
@@ -94,7 +92,7 @@ fn evaluate(text: &str, syntax: PatternSyntax, cost: &mut usize) -> Result<Value
         return Err(Error::Wrong(why));
     }
     let found = tokens::tokens(text).and_then(|tokens| {
-        let mut parser = Parser::new(&tokens, syntax);
+        let mut parser = Parser::new(&tokens);
         let value = parser.parse_all();
         *cost = tokens.len() + parser.cost();
         value

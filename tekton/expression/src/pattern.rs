@@ -14,32 +14,18 @@ const BYTES_PER_STEP: usize = 256;
 /// the size limit, and needs up to 200 bytes of memory for each byte.
 const MAX_PATTERN_BYTES: usize = 128 << 10;
 
-/// The syntax in which the regular expressions of an expression are read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PatternSyntax {
-    /// The syntax of Go, as in Tekton.
-    Go,
-    /// The syntax of the crate `regex-lite`. All replicas must get the same results and costs, so the
-    /// rules of the replicated state before generation 17 keep it.
-    Rust,
-}
-
-/// Returns whether a regular expression matches a part of the text. `charge` receives the cost of
+/// Returns whether a regular expression in Go's syntax matches a part of the text. `charge` receives the cost of
 /// each stage before it runs.
 pub fn matches(
     text: &str,
     pattern: &str,
-    syntax: PatternSyntax,
     mut charge: impl FnMut(usize) -> Result<(), PositionedError>,
 ) -> Result<Value, PositionedError> {
     if pattern.len() > MAX_PATTERN_BYTES {
         let why = format!("the regexp is longer than the limit of {MAX_PATTERN_BYTES} bytes");
         return Ok(Value::Failed(Failure::Other(why)));
     }
-    let pattern = &match syntax {
-        PatternSyntax::Go => tenon_go_regex::translate(pattern),
-        PatternSyntax::Rust => pattern.to_owned(),
-    };
+    let pattern = &tenon_go_regex::translate(pattern);
     let mut failure = String::new();
     for size in SIZE_LIMITS {
         charge(pattern.len() + size / 32)?;
@@ -62,7 +48,7 @@ mod tests {
 
     #[test]
     fn a_long_pattern_is_refused_before_it_is_parsed() {
-        let result = matches("", &"|".repeat(200_000), PatternSyntax::Go, |_| Ok(()));
+        let result = matches("", &"|".repeat(200_000), |_| Ok(()));
         assert!(matches!(result, Ok(Value::Failed(Failure::Other(why))) if why.contains("longer")));
     }
 }

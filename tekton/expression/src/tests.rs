@@ -95,10 +95,8 @@ fn time_and_depth_are_limited() {
 fn each_level_of_brackets_around_a_large_value_is_charged() {
     let cost = |levels: usize| {
         let wrapped = format!("{}x{}", "[".repeat(levels), "]".repeat(levels));
-        let (result, cost) = is_true_with_cost(
-            &format!("[[{}]].all(x, size({wrapped}) == 1)", "1,".repeat(4000)),
-            PatternSyntax::Go,
-        );
+        let (result, cost) =
+            is_true_with_cost(&format!("[[{}]].all(x, size({wrapped}) == 1)", "1,".repeat(4000)));
         assert!(result.unwrap());
         cost
     };
@@ -106,8 +104,7 @@ fn each_level_of_brackets_around_a_large_value_is_charged() {
 }
 
 #[test]
-fn patterns_have_the_syntax_of_go_except_under_older_rules() {
+fn patterns_have_the_syntax_of_go() {
     let expression = r"'release-1.2'.matches(r'^[\w-.]+$')";
     assert_eq!(is_true(expression), Ok(true));
-    assert!(is_true_with_cost(expression, PatternSyntax::Rust).0.is_err());
 }

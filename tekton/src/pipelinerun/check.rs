@@ -10,7 +10,6 @@ use crate::params::check;
 use crate::rejection::{Rejection, go_list};
 use crate::resultref::{ResultRef, in_value, result_refs, variables_after};
 use crate::v1::{Param, ParamSpec, ParamValue, PipelineRun, PipelineSpec, PipelineTask};
-use crate::when::PatternSyntax;
 
 /// Checks that the tasks of a Pipeline get valid params, results and workspaces.
 ///
@@ -27,7 +26,6 @@ pub fn check_tasks(
     spec: &PipelineSpec,
     tasks: &BTreeMap<String, ResolvedTask>,
     flags: &FeatureFlags,
-    syntax: PatternSyntax,
     budget: &Budget,
 ) -> Result<(), Rejection> {
     let run_name = &run.metadata.name;
@@ -48,7 +46,7 @@ pub fn check_tasks(
         }
     }
     for task in &all {
-        evaluate_when(run_name, task, syntax, budget)?;
+        evaluate_when(run_name, task, budget)?;
     }
     let by_name: HashMap<&str, &PipelineTask> =
         all.iter().map(|task| (task.name.as_str(), *task)).collect();
@@ -91,10 +89,9 @@ pub fn check_tasks(
 pub fn evaluate_when(
     run_name: &str,
     task: &PipelineTask,
-    syntax: PatternSyntax,
     budget: &Budget,
 ) -> Result<bool, Rejection> {
-    crate::when::evaluate(&task.when, syntax, budget)?.map_err(|error| {
+    crate::when::evaluate(&task.when, budget)?.map_err(|error| {
         Rejection::user("CELEvaluationFailed", format!("Error evaluating CEL {run_name}: {error}"))
     })
 }
@@ -308,8 +305,7 @@ mod tests {
             let spec: PipelineSpec = serde_json::from_value(spec).expect("a PipelineSpec");
             let flags = FeatureFlags::default();
             let error =
-                check_tasks(&run, &spec, &spec, &tasks, &flags, PatternSyntax::Go, &Budget::new())
-                    .expect_err(reason);
+                check_tasks(&run, &spec, &spec, &tasks, &flags, &Budget::new()).expect_err(reason);
             assert_eq!((error.reason, error.message.as_str()), (reason, message));
         }
     }

@@ -76,8 +76,7 @@ fn charge_task(spec: &TaskSpec, budget: &Budget) -> Result<(), Exceeded> {
 fn charge_conditions(conditions: &[WhenExpression], budget: &Budget) -> Result<(), Exceeded> {
     for condition in conditions.iter().filter(|condition| !condition.cel.is_empty()) {
         // Only the cost matters here. The rules for `when` report invalid expressions.
-        let _ =
-            crate::when::evaluate_cel(&condition.cel, crate::when::PatternSyntax::Rust, budget)?;
+        let _ = crate::when::evaluate_cel(&condition.cel, budget)?;
     }
     Ok(())
 }

@@ -5,9 +5,8 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 use tenon_engine::command::RunObject;
 use tenon_engine::run_context::RunContext;
-use tenon_engine::{RunId, Submission};
+use tenon_engine::{Rules, RunId, Submission};
 use tenon_journal::disk::sim::Random;
-use tenon_replica::command::{GENERATION, PREVIOUS_GENERATION};
 use tenon_tekton::flags::Coschedule;
 use tenon_tekton::v1::{PipelineRun, TaskRun};
 
@@ -66,7 +65,7 @@ pub fn random_run(random: &mut Random, name: &str, body: u64, shares: bool) -> (
     }
     let mut object = json!({"metadata": metadata, "spec": spec});
     // Some runs follow the rules of the previous release, as during an upgrade.
-    let generation = if random.one_in(8) { PREVIOUS_GENERATION } else { GENERATION };
+    let rules = if random.one_in(8) { Rules::Previous } else { Rules::Current };
     let several_claims = random.one_in(3);
     if random.below(5) < 3 {
         let options = WorkspaceOptions { shared_claims: shares, separate: true, several_claims };
@@ -76,7 +75,7 @@ pub fn random_run(random: &mut Random, name: &str, body: u64, shares: bool) -> (
     let mut submission = submission(RunObject::PipelineRun(Box::new(object)));
     submission.can_be_released = true;
     submission.parallel = parallel;
-    submission.context = Some(Box::new(RunContext::with_rules(generation)));
+    submission.context = Some(Box::new(RunContext::with_rules(rules)));
     if several_claims {
         submission.flags.coschedule = Coschedule::Disabled;
     }
@@ -99,7 +98,7 @@ fn submission(run: RunObject) -> Submission {
         resolved: Default::default(),
         to_resolve: false,
         materials_size: None,
-        context: Some(Box::new(RunContext::with_rules(GENERATION))),
+        context: Some(Box::new(RunContext::with_rules(Rules::Current))),
         delegated: false,
         origin: None,
     }

@@ -5,14 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tenon_engine::{AttemptId, RunId, Submission};
+use tenon_engine::{AttemptId, Rules, RunId, Submission};
 
 use crate::files::{FilePath, Files};
 use crate::oracle::{Violation, key_of};
 
 pub const INVARIANT: &str = "an attempt that starts again leaves no changes";
-/// The first generation whose runs undo the changes of interrupted attempts.
-const FIRST_GENERATION: u32 = 18;
 
 /// The attempts that have started again.
 #[derive(Default)]
@@ -26,7 +24,7 @@ pub struct RestartWatch {
 impl RestartWatch {
     /// Records a submitted run.
     pub fn add_run(&mut self, submission: &Submission) {
-        if submission.generation() < Some(FIRST_GENERATION) {
+        if submission.rules() == Rules::Previous {
             self.old_runs.insert(submission.run_id);
         }
     }

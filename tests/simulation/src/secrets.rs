@@ -2,7 +2,7 @@
 
 use serde_json::json;
 use tenon_engine::RunId;
-use tenon_replica::seal::{NonceSource, SealKey};
+use tenon_replica::seal::SealKey;
 
 use crate::queue::{Micros, SECOND};
 
@@ -22,5 +22,5 @@ pub fn sealed_materials(run: RunId) -> Vec<u8> {
     let secret = json!({"metadata": {"name": "key"}, "stringData": {"key": format!("key{run}")}});
     let materials = json!({"config_maps": {}, "secrets": {"key": secret}});
     let materials = serde_json::from_value(materials).expect("the materials are valid");
-    cluster_key().seal(run, &materials, NonceSource::Content)
+    cluster_key().seal(run, &materials)
 }

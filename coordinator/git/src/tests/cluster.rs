@@ -16,7 +16,7 @@ use tenon_fault::{Fault, Result};
 use tenon_intake::PreparedRun;
 use tenon_journal::disk::sim::SimDisk;
 use tenon_proto::control::v1::{ExplainRunResponse, Run};
-use tenon_replica::command::{Command, Forget, GENERATION, IdempotencyKey, Submit, SubmitNumbered};
+use tenon_replica::command::{Command, Forget, IdempotencyKey, Submit, SubmitNumbered};
 use tenon_replica::coordinator::{Request, RequestResult};
 use tenon_replica::entry::{self, RequestId};
 use tenon_replica::event_log::EventLog;
@@ -218,7 +218,7 @@ impl Cluster for MemoryCluster {
         }
         self.git().apply_secret_limits(&mut prepared, &origin).await?;
         let submission = &mut prepared.submission;
-        submission.context.get_or_insert_default().generation = Some(GENERATION);
+        submission.context.get_or_insert_default().set_rules(tenon_engine::Rules::Current);
         origin.correct_labels(&mut submission.run.metadata_mut().labels);
         submission.origin = Some(Box::new(origin));
         let submit = Submit::new(now(), *prepared, key, self.log.state.key.as_ref())?;

@@ -28,6 +28,7 @@ use super::state_file::StateFileReader;
 use super::{Progress, create_single_member, new_cluster_id, open_replica};
 use crate::TLS_DIR;
 use crate::identity::Identity;
+use crate::log_recovery::MIGRATION_DIR;
 
 /// The first member of the cluster that a restore creates.
 pub struct RestoreTarget<'a> {
@@ -136,6 +137,7 @@ fn install_state<R: Read>(
         progress("restoring the state and the events", bytes);
     }
     replica.install(&fetch)?;
+    replica.migrate(&[], &dir.join(MIGRATION_DIR))?;
     Ok(replica)
 }
 

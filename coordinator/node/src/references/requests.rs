@@ -206,7 +206,7 @@ impl Handle {
             if reported != why {
                 let unresolved = Command::Unresolved { time: now(), run, message: why.clone() };
                 let by = to_wall_clock(Instant::now() + CHANGE_TIMEOUT);
-                // Members of an older release do not support this command. The run waits regardless.
+                // The run waits even if its reason is not recorded.
                 let _ = self.request(unresolved.into(), by).await;
                 reported = why;
             }

@@ -27,8 +27,6 @@ struct NamespaceEntry {
     ids: BTreeSet<u64>,
     /// The size in which equal snapshots count once.
     bytes: u64,
-    /// The size in which each artifact counts, as it does for runs before generation 16.
-    summed_bytes: u64,
     /// The number of artifacts with each snapshot and size.
     snapshots: BTreeMap<(String, u64), usize>,
 }
@@ -36,7 +34,6 @@ struct NamespaceEntry {
 impl NamespaceEntry {
     fn add(&mut self, record: &ArtifactRecord) {
         self.ids.insert(record.id);
-        self.summed_bytes += record.saved.bytes;
         let count = self.snapshots.entry(snapshot_key(&record.saved)).or_default();
         *count += 1;
         if *count == 1 {
@@ -46,7 +43,6 @@ impl NamespaceEntry {
 
     fn remove(&mut self, record: &ArtifactRecord) {
         self.ids.remove(&record.id);
-        self.summed_bytes -= record.saved.bytes;
         let key = snapshot_key(&record.saved);
         match self.snapshots.get_mut(&key) {
             Some(count) if *count > 1 => *count -= 1,
@@ -113,14 +109,6 @@ impl ArtifactIndex {
     /// snapshots count once.
     pub fn namespace_bytes(&self, namespace: &str) -> u64 {
         self.tables().by_namespace.get(namespace).map_or(0, |entry| entry.bytes)
-    }
-
-    /// Returns the sizes of the artifacts in a namespace and in the cluster, as runs before generation
-    /// 16 count them.
-    pub(crate) fn summed_bytes(&self, namespace: &str) -> (u64, u64) {
-        let tables = self.tables();
-        let in_namespace = tables.by_namespace.get(namespace).map_or(0, |entry| entry.summed_bytes);
-        (in_namespace, tables.by_namespace.values().map(|entry| entry.summed_bytes).sum())
     }
 
     /// Returns the number of other namespaces that have artifacts, and their total size in bytes.

@@ -5,8 +5,7 @@ use tenon_engine::artifacts::{
     ArtifactSpec, MAX_ARTIFACTS, MissingFiles, SaveCondition, SavedArtifact, sanitize_name,
 };
 use tenon_proto::agent::v1::{
-    self as proto, AgentMessage, ArtifactRequest, CoordinatorMessage, agent_message,
-    coordinator_message, report,
+    self as proto, ArtifactRequest, CoordinatorMessage, coordinator_message,
 };
 
 use super::local_directory;
@@ -86,19 +85,4 @@ pub(crate) fn saved_from_wire(saved: proto::ArtifactsSaved) -> Vec<SavedArtifact
         problem: limited(it.problem),
     };
     saved.artifacts.into_iter().take(MAX_ARTIFACTS).map(convert).collect()
-}
-
-/// Empties the reports about artifacts in a message, because a coordinator of an older release could
-/// not apply them. The empty reports remain, so that the report numbers have no gaps.
-pub(crate) fn remove_reports(message: &mut AgentMessage) {
-    let reports = match &mut message.message {
-        Some(agent_message::Message::Reports(reports)) => &mut reports.reports[..],
-        Some(agent_message::Message::Report(report)) => std::slice::from_mut(report),
-        _ => return,
-    };
-    for report in reports {
-        if report.what.take_if(|what| matches!(what, report::What::ArtifactsSaved(_))).is_some() {
-            tracing::warn!("artifacts are discarded until all coordinators have been upgraded");
-        }
-    }
 }

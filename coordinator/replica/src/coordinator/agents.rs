@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use tenon_engine::plan::Placement;
-use tenon_engine::{AttemptId, Report, RunId};
+use tenon_engine::{AttemptId, RunId};
 use tenon_intake::RunMaterials;
 use tenon_journal::bugs;
 use tenon_proto::agent::v1::{
@@ -310,16 +310,7 @@ impl Coordinator {
             caches::note_suspects(&self.replica, &report);
             self.replica.note_unrestored_results(&report);
             let decoded = wire::report_from_wire(report).ok().filter(|(attempt, report)| {
-                // Older coordinators cannot apply these reports.
-                let engine = self.replica.engine();
-                let is_supported = match report {
-                    Report::Warning { .. } | Report::Observed { .. } => {
-                        engine.has_rules_of_generation_16(attempt.run)
-                    }
-                    Report::Hosts { .. } => engine.has_rules_of_generation_17(attempt.run),
-                    _ => true,
-                };
-                is_supported && !caches::is_unexpected_save(&self.replica, attempt, report)
+                !caches::is_unexpected_save(&self.replica, attempt, report)
             });
             if let Some((attempt, report)) = &decoded {
                 self.load_materials(attempt.run);
@@ -462,8 +453,6 @@ impl Coordinator {
         for Placement { attempt, agent, claim_wait_ms } in self.duties.take_placements(self.now) {
             let engine = self.replica.engine();
             let secrets = self.duties.secret_use(engine, &attempt);
-            let claim_wait_ms =
-                claim_wait_ms.filter(|_| engine.has_rules_of_generation_17(attempt.run));
             let place = Command::Place {
                 time: self.now,
                 attempt: attempt.clone(),

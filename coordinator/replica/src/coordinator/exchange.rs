@@ -78,9 +78,6 @@ pub enum RequestError {
     /// The command could not be decoded from the Raft log. The value is the error of the decoder.
     #[error("the request cannot be stored, because it is nested too deeply: {0}")]
     Unreadable(String),
-    /// The coordinator with this name runs an older release that does not support the command.
-    #[error("coordinator {0} has an older release that does not support this request")]
-    OldMember(String),
     /// This coordinator is shutting down.
     #[error("this coordinator is shutting down")]
     Stopping,
@@ -98,7 +95,6 @@ impl RequestError {
             RequestError::TooLarge { .. } | RequestError::Unreadable(_) => {
                 codes::TOO_LARGE_SUBMISSION
             }
-            RequestError::OldMember(_) => codes::CONFLICT_OLD_MEMBER,
             RequestError::Stopping => codes::UNAVAILABLE_STOPPING,
         }
     }

@@ -51,6 +51,7 @@ impl Coordinator {
     pub(super) fn install_snapshot(&mut self) -> Result<()> {
         let Some((_, fetch)) = self.fetch.take() else { return Ok(()) };
         self.replica.install(&fetch)?;
+        self.replica.refuse_outdated_runs(&[])?;
         self.outputs.push(Output::Installed);
         self.outputs.push(Output::Members(self.replica.meta().members.clone()));
         Ok(())

@@ -256,7 +256,6 @@ mod tests {
         });
         let mut submission = submission(id(number));
         submission.run = RunObject::PipelineRun(serde_json::from_value(run).unwrap());
-        submission.context.get_or_insert_default().has_warm_caches = true;
         let (time, submission) = (Time(1_000_000), Box::new(submission));
         Submit { time, submission, sealed: Vec::new(), key: None, only: false }.into()
     }

@@ -254,7 +254,7 @@ impl LeaderDuties {
 
     /// Replaces the run's Secrets in an agent's report with placeholders, before the report is
     /// stored. If the report is about a missing Secret, adds the limits of this Secret. Also limits
-    /// the parts about caches, and removes them if the run cannot have any.
+    /// the parts about caches.
     pub(crate) fn hide_secrets(
         &self,
         attempt: &AttemptId,
@@ -262,9 +262,6 @@ impl LeaderDuties {
         engine: &Engine,
         budget: &Budget,
     ) {
-        if !engine.has_warm_caches(attempt.run) {
-            report.remove_cache_details();
-        }
         let Some(LoadedMaterials { materials, secrets, behind_approval, .. }) =
             self.loaded.get(&attempt.run)
         else {

@@ -1,11 +1,13 @@
-//! Applies the recorded Raft log of each release, and compares the resulting event log with the one
+//! Applies the recorded Raft log of the previous release, and compares the resulting event log with the one
 //! that the release has written. The README of `tests/stored-formats` describes the recordings.
 
 use std::fs::{self, File};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use serde_json::{Value, json};
+use tenon_consensus::Position;
 use tenon_store::MemoryStore;
 
 use super::replay::remove_messages;
@@ -13,34 +15,53 @@ use super::{DocumentKind, EventLog, Record};
 use crate::recorder::Recorder;
 use crate::replica::{ApplyEffects, Member, Replica};
 
-/// Earlier formats were released without a recording.
-const FIRST_RECORDED_FORMAT: u32 = 4;
-
 const ADVICE: &str = "A changed rule needs a new generation. Otherwise, replicas diverge during an \
-    upgrade. Increment GENERATION in engine/src/run_context.rs, and \
-    keep the old rule for runs and commands of earlier generations. Never change the recording. \
+    upgrade. Increment GENERATION in engine/src/rules.rs, and \
+    keep the old rule for runs with `Rules::Previous`. Never change the recording. \
     See tests/stored-formats/README.md.";
 
 #[test]
-fn raft_logs_of_released_formats_replay_with_the_same_events() {
-    let tests = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests");
-    let folders = fs::read_dir(tests.join("stored-formats")).unwrap();
-    let formats = folders.filter_map(|entry| entry.unwrap().file_name().to_str()?.parse().ok());
-    for format in FIRST_RECORDED_FORMAT..=formats.fold(FIRST_RECORDED_FORMAT, u32::max) {
-        let folder = tests.join(format!("replay/{format}"));
+fn the_raft_log_of_the_previous_release_replays_with_the_same_events() {
+    let format = newest_format();
+    if let Some(difference) = replay(&Recording::read(format)) {
+        panic!("the Raft log of format {format} has another result {difference}\n\n{ADVICE}");
+    }
+}
+
+fn tests_folder() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests")
+}
+
+pub(crate) fn newest_format() -> u32 {
+    let folders = fs::read_dir(tests_folder().join("stored-formats")).unwrap();
+    folders.filter_map(|entry| entry.unwrap().file_name().to_str()?.parse().ok()).max().unwrap()
+}
+
+pub(crate) struct Recording {
+    pub raft_log: Vec<(Position, Bytes)>,
+    /// One line of JSON for each record of the event log.
+    pub records: String,
+}
+
+impl Recording {
+    pub(crate) fn read(format: u32) -> Recording {
+        let folder = tests_folder().join(format!("replay/{format}"));
         assert!(folder.is_dir(), "format {format} has no recording; run tests/replay/record.py");
-        if let Some(difference) = replay(&folder) {
-            panic!("the Raft log of format {format} has another result {difference}\n\n{ADVICE}");
+        let read = |name| zstd::decode_all(File::open(folder.join(name)).unwrap()).unwrap();
+        let (bytes, mut raft_log) = (read("raft-log.zst"), Vec::new());
+        let mut rest = bytes.as_slice();
+        while !rest.is_empty() {
+            let [index, term, length] = [(); 3].map(|()| take_number(&mut rest));
+            let data = rest.split_off(..length as usize).unwrap();
+            raft_log.push((Position { index, term }, Bytes::copy_from_slice(data)));
         }
+        Recording { raft_log, records: String::from_utf8(read("events.ndjson.zst")).unwrap() }
     }
 }
 
 /// Applies a recording to a new replica, and describes the first difference if there is one.
-fn replay(folder: &Path) -> Option<String> {
-    let read = |name| zstd::decode_all(File::open(folder.join(name)).unwrap()).unwrap();
-    let raft_log = read("raft-log.zst");
-    let recorded = String::from_utf8(read("events.ndjson.zst")).unwrap();
-    let mut recorded = recorded.lines();
+fn replay(recording: &Recording) -> Option<String> {
+    let mut recorded = recording.records.lines();
 
     let dir = tempfile::tempdir().unwrap();
     let event_log = EventLog::open(tenon_journal::disk::real(), dir.path(), 1).unwrap();
@@ -49,10 +70,7 @@ fn replay(folder: &Path) -> Option<String> {
     let mut replica = Replica::open(store, |_| Ok(Recorder::Log(event_log))).unwrap();
     replica.bootstrap("recorded", 1, Member { name: "c1".to_owned(), url: String::new() }).unwrap();
 
-    let mut rest = raft_log.as_slice();
-    while !rest.is_empty() {
-        let [index, term, length] = [(); 3].map(|()| take_number(&mut rest));
-        let data = rest.split_off(..length as usize).unwrap();
+    for &(Position { index, term }, ref data) in &recording.raft_log {
         let first_line = reader.visible() + 1;
         replica.apply(index, term, data, &mut ApplyEffects::default()).unwrap();
         replica.publish().unwrap();
@@ -74,7 +92,7 @@ fn take_number(bytes: &mut &[u8]) -> u64 {
 }
 
 /// Returns the JSON text in a record of the event log, like `extract_events` in `record.py`.
-fn extract_json(record: &[u8]) -> String {
+pub(crate) fn extract_json(record: &[u8]) -> String {
     let to_text = |bytes: &[u8]| str::from_utf8(bytes).unwrap().to_owned();
     match Record::parse(record).unwrap() {
         Record::Event(event) => to_text(event.header()),

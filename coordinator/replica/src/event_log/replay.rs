@@ -11,6 +11,14 @@ use super::{DocumentKind, EventLog, Record};
 use crate::error::Result;
 
 impl EventLog {
+    /// Moves the log behind the records that no applied command has produced, so that they stay and
+    /// become visible. Returns the index of the first one.
+    pub(crate) fn keep_unapplied(&mut self) -> u64 {
+        let first = self.next;
+        self.installed(self.journal.last_index() + 1);
+        first
+    }
+
     /// Deletes the records that no applied command has produced. A new cluster needs this, because
     /// its commands produce other records.
     pub fn discard_unapplied(&mut self) -> Result<()> {

@@ -10,12 +10,11 @@ use tenon_engine::{Claim, Event, Kind, Report, RunId, RunOutcome};
 use tenon_journal::bugs;
 use tenon_tekton::Object;
 
-use super::OutputSize;
-use super::children::Children;
 use super::command::{ApplyContext, Command};
 use super::index::MAX_GAP_RECORDS;
 use super::record::KeyRecord;
 use super::{ApplyEffects, ChangedSubject, Configuration, Member, Replica, Reply, RetiredRun};
+use super::{OutputSize, migration};
 use crate::entry::RequestId;
 use crate::error::{Error, Result};
 use crate::run_metrics::FinishedRunResult;
@@ -47,9 +46,20 @@ impl Replica {
         if index <= self.meta.applied && !bugs::is_on(bugs::Bug::ApplyTwice) {
             return Ok(());
         }
-        if !data.is_empty() {
-            let mut commands = entry::decode_with_known(data, known)
-                .map_err(|reason| Error::Undecodable { index, reason })?;
+        let commands = decode_commands(index, data, known)?;
+        migration::refuse_runs(migration::find_outdated_submissions(&commands))?;
+        self.apply_commands((index, term), data.len(), commands, effects)
+    }
+
+    /// Applies the commands of the log entry with this index, term and size.
+    pub(super) fn apply_commands(
+        &mut self,
+        (index, term): (u64, u64),
+        bytes: usize,
+        mut commands: Vec<(RequestId, Command)>,
+        effects: &mut ApplyEffects,
+    ) -> Result<()> {
+        if !commands.is_empty() {
             if bugs::is_on(bugs::Bug::ApplyTwice) && std::mem::take(&mut self.restarted) {
                 commands.extend(commands.clone());
             }
@@ -59,7 +69,7 @@ impl Replica {
                 effects.replies.push((id, reply));
             }
         }
-        self.advance_applied_index(index, term, data.len());
+        self.advance_applied_index(index, term, bytes);
         if !self.noted.is_empty() {
             self.meta.changed = index;
             let objects = &self.objects;
@@ -246,29 +256,33 @@ impl Replica {
             let origin = ended
                 .and_then(|run| Some(self.index.recent().get(&run)?.record.origin().into_owned()));
             effects.fared.extend(FinishedRunResult::of(&event, origin.as_ref()));
-            let Some(run) = event.run_id else {
+            if event.run_id.is_none() {
                 log_cluster_event(&event);
-                continue;
-            };
-            if let Some(recent) = self.index.recent().get_mut(&run) {
-                let record = recent.record_mut();
-                record.summary.observe(&event);
-                record.last_seq = last_seq(&event);
-                let size = match &event.output {
-                    Some(output) => OutputSize::from_chunk(output.lines, &output.chunk),
-                    None => OutputSize { stored: bytes, streamed: 0 },
-                };
-                record.bytes += size.stored;
-                record.output_bytes = record.output_bytes.saturating_add(size.streamed);
-                recent.ranges.push(at);
-                if event.output.is_none() {
-                    self.names.add_shortened(&recent.record, &event);
-                    recent.milestones.push_with_gap(at, MAX_GAP_RECORDS);
-                }
             }
+            self.index_event(&event, at, bytes);
         }
         self.meta.next_seq = self.engine.next_seq();
         Ok(())
+    }
+
+    /// Adds an event to the record of its run. `at` and `bytes` are its index and size in the event log.
+    pub(super) fn index_event(&self, event: &Event, at: u64, bytes: u64) {
+        let mut runs = self.index.recent();
+        let Some(recent) = event.run_id.and_then(|run| runs.get_mut(&run)) else { return };
+        let record = recent.record_mut();
+        record.summary.observe(event);
+        record.last_seq = last_seq(event);
+        let size = match &event.output {
+            Some(output) => OutputSize::from_chunk(output.lines, &output.chunk),
+            None => OutputSize { stored: bytes, streamed: 0 },
+        };
+        record.bytes += size.stored;
+        record.output_bytes = record.output_bytes.saturating_add(size.streamed);
+        recent.ranges.push(at);
+        if event.output.is_none() {
+            self.names.add_shortened(&recent.record, event);
+            recent.milestones.push_with_gap(at, MAX_GAP_RECORDS);
+        }
     }
 
     /// Removes a finished run from the engine, and stores its final objects.
@@ -292,9 +306,7 @@ impl Replica {
         self.recorder.remember(self.engine.cached_results(), limits, self.meta.last_time);
         if let Some(recent) = self.index.recent().get_mut(&run) {
             let record = recent.record_mut();
-            record.objects = Some(at);
-            let own = objects.len().min(1);
-            record.children = Some(Children::new(&record.summary.name, &objects[own..]));
+            record.set_objects(at, &objects);
             // The run may have received further labels from its Pipeline after the submission.
             if let Some(metadata) = objects.first().and_then(Object::metadata) {
                 record.labels.clone_from(&metadata.labels);
@@ -327,6 +339,18 @@ impl Replica {
     }
 }
 
+/// Decodes the commands of a log entry. Raft's own entries have none.
+pub(super) fn decode_commands(
+    index: u64,
+    data: &[u8],
+    known: impl FnMut(RequestId) -> Option<Command>,
+) -> Result<Vec<(RequestId, Command)>> {
+    if data.is_empty() {
+        return Ok(Vec::new());
+    }
+    entry::decode_with_known(data, known).map_err(|reason| Error::Undecodable { index, reason })
+}
+
 /// Returns the value of [`RetiredRun::starter`] for the object of a run.
 fn find_starter(run: &Object) -> Option<(RunId, String)> {
     let metadata = run.metadata()?;
@@ -350,6 +374,6 @@ fn log_cluster_event(event: &Event) {
 }
 
 /// Returns the sequence number (`seq`) of the last line in an event.
-fn last_seq(event: &Event) -> u64 {
+pub(super) fn last_seq(event: &Event) -> u64 {
     event.seq + event.output.as_ref().map_or(0, |output| u64::from(output.lines.max(1)) - 1)
 }

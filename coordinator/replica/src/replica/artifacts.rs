@@ -42,23 +42,16 @@ impl Replica {
             return (u64::MAX, String::new());
         }
         let limits = self.artifact_limits(run);
-        let (in_namespace, in_cluster) = if self.engine.has_rules_of_generation_16(run) {
-            let own = self.artifacts.namespace_bytes(namespace);
-            let (others, bytes) = self.artifacts.other_namespaces(namespace);
-            (own, own + bytes.min(limits.max_bytes_of_others(others + 1)))
-        } else {
-            self.artifacts.summed_bytes(namespace)
-        };
+        let in_namespace = self.artifacts.namespace_bytes(namespace);
+        let (others, bytes) = self.artifacts.other_namespaces(namespace);
+        let in_cluster = in_namespace + bytes.min(limits.max_bytes_of_others(others + 1));
         let (bytes, message) = limits.available(in_namespace, in_cluster);
         (bytes, message + self.artifact_share(run).note())
     }
 
     fn artifact_share(&self, run: RunId) -> Share {
-        let engine = &self.engine;
-        match engine.origin_of(run).filter(|_| engine.has_generation_15_limits(run)) {
-            Some(origin) if origin.from_fork && engine.has_rules_of_generation_16(run) => {
-                Share::Fork
-            }
+        match self.engine.origin_of(run) {
+            Some(origin) if origin.from_fork => Share::Fork,
             Some(origin) if origin.is_proposal() => Share::PullRequest,
             _ => Share::Whole,
         }
@@ -82,7 +75,7 @@ impl Replica {
     ) -> std::result::Result<(), String> {
         let limit = self.artifact_share(run).of(MAX_NAMESPACE_ARTIFACTS as u64);
         let is_full = self.artifacts.namespace_count(namespace) as u64 >= limit;
-        if !is_full || !self.engine.has_generation_15_limits(run) {
+        if !is_full {
             return Ok(());
         }
         Err(format!(
@@ -139,9 +132,7 @@ impl Replica {
         for saved in artifacts.iter_mut().filter(|saved| !is_full || saved.snapshot.is_some()) {
             let mut record = ArtifactRecord { saved: saved.clone(), ..origin.clone() };
             self.apply_size_limits(&mut record);
-            if self.engine.has_rules_of_generation_16(attempt.run) {
-                saved.clone_from(&record.saved);
-            }
+            saved.clone_from(&record.saved);
             self.add_artifact(record, &mut of_task)?;
         }
         if let Some(store) = self.local_store() {
@@ -180,8 +171,7 @@ impl Replica {
     fn apply_size_limits(&self, record: &mut ArtifactRecord) {
         let SavedArtifact { name, bytes, retention_days, .. } = record.saved.clone();
         let (available, limit) = self.available_artifact_bytes(record.run, &record.namespace);
-        let needs_no_space = self.engine.has_rules_of_generation_16(record.run)
-            && self.artifacts.has_files_of(&record.namespace, &record.saved);
+        let needs_no_space = self.artifacts.has_files_of(&record.namespace, &record.saved);
         if bytes > available && !needs_no_space {
             let problem = Some(format!("its files have {}, but {limit}", format_size(bytes)));
             record.saved = SavedArtifact { name, retention_days, problem, ..Default::default() };
@@ -254,11 +244,8 @@ mod tests {
 
     const GIGABYTE: u64 = 1_000_000_000;
 
-    /// Submits a run of the current generation.
     fn start(member: &mut TestMember, number: u64, origin: VerifiedOrigin) -> RunId {
         let Command::Submit(mut command) = submit(id(number), 10, None) else { panic!() };
-        let context = command.submission.context.get_or_insert_default();
-        (context.has_warm_caches, context.generation) = (true, Some(16));
         command.submission.origin = Some(Box::new(origin));
         member.apply(&Command::Submit(command));
         id(number)
@@ -297,13 +284,10 @@ mod tests {
     }
 
     #[test]
-    fn the_number_of_artifacts_in_a_namespace_is_limited_for_new_runs() {
+    fn the_number_of_artifacts_in_a_namespace_is_limited() {
         let mut member = TestMember::new();
-        let (old, new) = (id(1), id(2));
-        member.apply(&submit(old, 10, None));
-        let Command::Submit(mut command) = submit(new, 10, None) else { panic!("no submission") };
-        command.submission.context.get_or_insert_default().has_warm_caches = true;
-        member.apply(&Command::Submit(command));
+        let new = id(2);
+        member.apply(&submit(new, 10, None));
         let replica = &member.replica;
         for id in 0..MAX_NAMESPACE_ARTIFACTS as u64 {
             assert!(replica.check_artifact_count(new, "").is_ok());
@@ -311,6 +295,5 @@ mod tests {
         }
         assert!(replica.check_artifact_count(new, "").unwrap_err().contains("limit of 100000"));
         assert!(replica.check_artifact_count(new, "other").is_ok());
-        assert!(replica.check_artifact_count(old, "").is_ok());
     }
 }

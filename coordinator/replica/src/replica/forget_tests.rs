@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use tempfile::TempDir;
 use tenon_engine::command::CancelMode;
-use tenon_engine::{RunId, Submission, Time, VerifiedOrigin};
+use tenon_engine::run_context::RunContext;
+use tenon_engine::{Rules, RunId, Submission, Time, VerifiedOrigin};
 use tenon_intake::{self as intake, RequestOrigin, RunSeed};
 use tenon_store::{Batch, MemoryStore, Store};
 use tenon_tekton::load::Source;
@@ -26,7 +27,7 @@ pub(super) const AFTER_REPETITIONS: i64 = 3_600_000;
 pub(super) struct TestMember {
     pub replica: Replica,
     pub store: Arc<MemoryStore>,
-    dir: TempDir,
+    pub dir: TempDir,
 }
 
 impl TestMember {
@@ -135,7 +136,8 @@ pub(crate) fn submission(run: RunId) -> Submission {
     };
     let mut chance = RunSeed { now: Time(1), random: &mut || 7 };
     let prepared = intake::prepare(&request, &mut chance, &mut |_| {}).unwrap().remove(0);
-    Submission { run_id: run, ..prepared.submission }
+    let context = Some(Box::new(RunContext::with_rules(Rules::Current)));
+    Submission { run_id: run, context, ..prepared.submission }
 }
 
 pub(super) fn submit(run: RunId, time: i64, key: Option<&str>) -> Command {

@@ -8,6 +8,7 @@ use tenon_engine::{RunId, Time};
 use tenon_sinks::SinkState;
 
 use super::agents::AgentRecord;
+use super::record::is_zero;
 use crate::artifacts::ArtifactSettings;
 use crate::retention::rules::RetentionSettings;
 
@@ -56,6 +57,10 @@ pub struct Meta {
     pub cluster: ClusterId,
     /// The coordinators of the cluster by Raft ID, including those that are still joining.
     pub members: BTreeMap<u64, Member>,
+    /// The generation that all coordinators support, or 0 if no
+    /// [`Upgrade`](super::command::Upgrade) has recorded one.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub generation: u32,
     /// The Raft ID that the next new coordinator will get. IDs are never reused.
     pub next_node: u64,
     /// The sequence number (`seq`) that the next event will get.
@@ -85,9 +90,8 @@ pub struct Meta {
     /// record of any removed run.
     #[serde(default)]
     pub forgotten_to: u64,
-    /// Tombstones for runs that were removed soon after submission, keyed by run ID. They prevent a
-    /// retried submission from starting the run again. From generation 17 on, new tombstones have
-    /// their own keys in the store instead.
+    /// The tombstones of runs, as early releases have stored them. They get their own keys in the
+    /// store when the state is loaded.
     #[serde(default)]
     pub forgotten: BTreeMap<RunId, RemovedRun>,
     /// Tombstones for objects that were removed soon after creation, as a map from UID to creation

@@ -22,6 +22,7 @@ mod directory_caches;
 pub(crate) mod forget_tests;
 mod index;
 mod meta;
+mod migration;
 #[cfg(test)]
 mod milestone_tests;
 mod names;
@@ -68,6 +69,7 @@ pub use children::{Child, Children};
 pub use command::{AgentChange, ClaimChange};
 pub use index::RunIndex;
 pub use meta::{ClusterId, Configuration, Member, Meta, RemovedRun};
+pub use migration::LogTail;
 pub use names::RunNames;
 pub use objects::{ObjectKey, ObjectRecord, Objects, StoredObject, seal_content};
 pub(crate) use output_size::OutputSize;

@@ -20,6 +20,8 @@ use crate::error::{Error, Result};
 impl Replica {
     /// Loads all active runs from the store into the engine.
     pub(super) fn load_runs(&mut self) -> Result<()> {
+        self.check_generation()?;
+        self.convert_old_values()?;
         self.engine = Engine::starting_at(self.meta.next_seq);
         self.load_claims()?;
         self.load_remembered()?;
@@ -118,7 +120,6 @@ impl Replica {
             values: self.values.begin_write(),
             trust: self.trust.take_changed(),
             claims: self.engine.export_claims(),
-            remembered: self.engine.export_remembered(),
             meta,
         });
         self.unpersisted = 0;

@@ -45,8 +45,6 @@ pub(super) struct StateChanges {
     pub trust: Option<Arc<Trust>>,
     /// The serialized shared workspace volumes (claims), or `None` if they are unchanged.
     pub claims: Option<Vec<u8>>,
-    /// The serialized cache of task results, or `None` if it is unchanged.
-    pub remembered: Option<Vec<u8>>,
     pub meta: Meta,
 }
 
@@ -140,9 +138,6 @@ impl StateChanges {
         }
         if let Some(claims) = self.claims {
             batch.put(keys::CLAIMS.to_vec(), claims);
-        }
-        if let Some(remembered) = self.remembered {
-            batch.put(keys::REMEMBERED.to_vec(), remembered);
         }
         batch.put(keys::META.to_vec(), json(&self.meta));
         batch

@@ -57,11 +57,7 @@ impl Replica {
             usage.add(1, self.engine.pool_of(other).is_some_and(|pool| pool.class.is_pull_request));
         }
         let is_pull_request = run.origin.as_ref().is_some_and(|origin| origin.is_proposal());
-        let used = if run.has_generation_15_limits() {
-            usage.counted_for(is_pull_request)
-        } else {
-            usage.total()
-        };
+        let used = usage.counted_for(is_pull_request);
         Ok((used >= limit).then(|| {
             let message = format!(
                 "namespace {namespace} has reached its quota of unfinished runs: {used} of {limit}"

@@ -9,6 +9,7 @@ use tenon_engine::origin::{
 };
 use tenon_engine::{Claim, RunId, Time, VerifiedOrigin};
 use tenon_history::{RunStatus, Summary};
+use tenon_tekton::Object;
 
 use super::children::Children;
 
@@ -78,7 +79,7 @@ pub struct RunRecord {
     #[serde(default)]
     pub bytes: u64,
     /// The approximate size in bytes of the run's output in the event stream. It omits the output
-    /// that a release before generation 18 has stored, and only the leader's decisions depend on it.
+    /// that an earlier release has stored, and only the leader's decisions depend on it.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub output_bytes: u64,
     /// The sequence number (`seq`) of the run's last event.
@@ -86,18 +87,20 @@ pub struct RunRecord {
     pub last_seq: u64,
 }
 
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde requires this signature")]
-fn is_zero(index: &u64) -> bool {
-    *index == 0
+pub(super) fn is_zero<T: Default + PartialEq>(number: &T) -> bool {
+    *number == T::default()
 }
 
 impl RunRecord {
-    /// Omits the labels that exceed [`MAX_LABEL_BYTES`]. The run's objects keep them. Runs of earlier
-    /// releases are not limited, so that old and new coordinators store the same record.
+    /// Records the final objects of the run, and their index in the event log.
+    pub(super) fn set_objects(&mut self, at: u64, objects: &[Object]) {
+        self.objects = Some(at);
+        self.children =
+            Some(Children::new(&self.summary.name, objects.get(1..).unwrap_or_default()));
+    }
+
+    /// Omits the labels that exceed [`MAX_LABEL_BYTES`]. The run's objects keep them.
     pub(crate) fn limit_labels(&mut self) {
-        if self.origin().verified_main_branch().is_none() {
-            return;
-        }
         let mut room = MAX_LABEL_BYTES;
         self.labels.retain(|key, value| {
             if RESERVED_LABELS.contains(&key.as_str()) && value.len() <= MAX_VALUE_BYTES {
@@ -161,9 +164,6 @@ pub(crate) mod keys {
     /// The store key of the shared workspace volumes (claims). The value is produced by
     /// [`tenon_engine::Engine::export_claims`].
     pub const CLAIMS: &[u8] = b"claims";
-    /// Store key of the cached task results. The value comes from
-    /// [`tenon_engine::Engine::export_remembered`].
-    pub const REMEMBERED: &[u8] = b"remembered";
     pub const RUN: &str = "run/";
 
     fn run_key(prefix: &str, run: RunId) -> Vec<u8> {
@@ -197,6 +197,13 @@ pub(crate) mod keys {
     /// Returns the store key for the encrypted Secrets and ConfigMaps of an active run.
     pub fn materials(run: RunId) -> Vec<u8> {
         run_key("materials/", run)
+    }
+
+    /// Prefix of the store keys for the results of cached tasks, which are
+    /// [`tenon_engine::task_cache::CachedResult`]s as JSON.
+    pub const CACHED_TASK: &str = "cached-task/";
+    pub fn cached_task(key: &str) -> Vec<u8> {
+        format!("{CACHED_TASK}{key}").into_bytes()
     }
 
     /// Prefix of the store keys for tombstones, which are [`super::super::RemovedRun`]s as JSON.

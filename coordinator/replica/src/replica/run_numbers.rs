@@ -92,7 +92,7 @@ impl Replica {
         value.transpose().map_err(|error| Error::Record(error.to_string()))
     }
 
-    fn write_json(&mut self, key: Vec<u8>, value: &impl Serialize) -> Result<()> {
+    pub(super) fn write_json(&mut self, key: Vec<u8>, value: &impl Serialize) -> Result<()> {
         let bytes = serde_json::to_vec(value).map_err(|error| Error::Record(error.to_string()))?;
         self.values.put(key, bytes);
         Ok(())

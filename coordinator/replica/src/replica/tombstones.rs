@@ -1,9 +1,7 @@
 //! Tombstones of runs that were removed soon after their submission. They keep a repeated
 //! submission from starting the run again.
 //!
-//! Each tombstone has its own key in the store, because a busy cluster has very many. Coordinators
-//! before generation 17 only know those in [`Meta::forgotten`](super::Meta::forgotten), so a cluster
-//! uses that map until it has accepted a run of generation 17.
+//! Each tombstone has its own key in the store, because a busy cluster has very many.
 
 use std::ops::ControlFlow;
 
@@ -38,12 +36,8 @@ impl Replica {
             if let Some((namespace, key)) = removed.key {
                 self.values.remove(keys::idempotency(&namespace, &key));
             }
-        } else if self.has_runs_with_claim_copies()? {
-            let json = serde_json::to_vec(&removed);
-            let json = json.map_err(|error| Error::Record(error.to_string()))?;
-            self.values.put(keys::tombstone(run), json);
         } else {
-            self.meta.forgotten.insert(run, removed);
+            self.write_json(keys::tombstone(run), &removed)?;
         }
         Ok(())
     }
@@ -53,14 +47,13 @@ impl Replica {
     pub(super) fn is_recently_removed(&self, run: RunId, time: Time) -> Result<bool> {
         let stored = self.values.get(&keys::tombstone(run))?;
         let stored = stored.as_deref().map(RemovedRun::decode).transpose()?;
-        Ok(stored.iter().chain(self.meta.forgotten.get(&run)).any(|run| run.may_be_repeated(time)))
+        Ok(stored.is_some_and(|run| run.may_be_repeated(time)))
     }
 
     /// Deletes the tombstones and idempotency keys of removed runs once duplicate submissions can no
     /// longer arrive.
     pub(super) fn delete_expired_tombstones(&mut self, time: Time) -> Result<()> {
-        let expired = self.meta.forgotten.extract_if(.., |_, run| !run.may_be_repeated(time));
-        let mut expired: Vec<_> = expired.map(|(run, removed)| (run, Ok(removed))).collect();
+        let mut expired = Vec::new();
         // Run IDs begin with their time, so the oldest tombstones come first. One that is out of
         // order only delays the deletion of the others.
         self.values.scan(prefix(keys::TOMBSTONE.as_bytes()), &mut |key, value| {

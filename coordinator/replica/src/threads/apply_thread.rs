@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::sync::mpsc::Sender;
 use std::time::{Duration, Instant};
 
@@ -31,7 +30,6 @@ use crate::replica::snapshot::SnapshotDescriptor;
 use crate::replica::{Member, PersistPoint, RetiredRun};
 use crate::waiting::Token;
 use crate::wall_clock::now;
-use crate::wire::remove_unsupported_reports;
 
 /// Maximum number of inputs that the coordinator processes in one batch.
 const MAX_INPUTS: usize = 1024;
@@ -325,18 +323,11 @@ impl ApplyThread {
             }
             ApplyInput::Attach { hello, to_agent, session } => {
                 self.sessions.insert(self.next, to_agent);
-                self.output.attach(self.next, &hello);
                 // If the agent has already disconnected, a `Detached` message follows.
                 let _ = session.send(self.next);
                 inputs.push(Input::Attach { session: self.next, hello });
             }
             ApplyInput::Said(session, mut message) => {
-                if !self.links.standing.all_know.load(Ordering::Relaxed) {
-                    remove_unsupported_reports(&mut message);
-                }
-                if !self.links.standing.all_support_artifacts.load(Ordering::Relaxed) {
-                    crate::artifacts::wire::remove_reports(&mut message);
-                }
                 let standing = &self.links.standing;
                 let previous = inputs.iter_mut().rev().find_map(|input| match input {
                     Input::Said { session: sender, message } if *sender == session => Some(message),

@@ -10,8 +10,8 @@ use std::collections::{HashMap, HashSet};
 use tenon_engine::RunId;
 use tenon_journal::output::{Dropped, format_size};
 use tenon_proto::agent::v1::{
-    AgentMessage, AttemptId, Hello, Output, OutputOrder, Report, RunSpec,
-    agent_message::Message as Says, report,
+    AgentMessage, AttemptId, Output, OutputOrder, Report, RunSpec, agent_message::Message as Says,
+    report,
 };
 use tenon_proto::executor::v1 as executor;
 
@@ -30,20 +30,13 @@ pub(super) struct OutputFilter {
     /// The size of each run's output, including accepted output that is not applied yet.
     accepted: HashMap<RunId, OutputSize>,
     /// For each agent session, the runs whose output the agent was told to drop. An empty run ID
-    /// means all runs. Agents that do not support dropping output have no entry.
+    /// means all runs.
     ordered: HashMap<SessionId, HashSet<String>>,
     /// Maps each pending executor call, keyed by session and call ID, to its run.
     calls: HashMap<(SessionId, u64), RunId>,
 }
 
 impl OutputFilter {
-    /// Registers a new agent session, noting whether the agent supports requests to drop output.
-    pub fn attach(&mut self, session: SessionId, hello: &Hello) {
-        if hello.knows_output_orders {
-            self.ordered.insert(session, HashSet::new());
-        }
-    }
-
     /// Forgets a closed session. The agent will resend its unapplied reports in a new session, and
     /// their output is counted again then.
     pub fn detach(&mut self, session: SessionId) {
@@ -190,7 +183,7 @@ impl OutputFilter {
         refused: HashMap<String, String>,
         is_short: bool,
     ) -> Vec<RunSpec> {
-        let Some(ordered) = self.ordered.get_mut(&session) else { return Vec::new() };
+        let ordered = self.ordered.entry(session).or_default();
         let order = |run_id, dropped_because| RunSpec {
             run_id,
             output: Some(OutputOrder { dropped_because }),
@@ -288,12 +281,6 @@ mod tests {
             ["a line", "a line", "", "2 dropped", "1 dropped", "other"]
         );
         assert!(refused[&run.to_string()].contains("output limit of 1 kB"), "{refused:?}");
-        assert_eq!(
-            filter.take_new_orders(1, refused.clone(), false),
-            [],
-            "the agent would not understand it"
-        );
-        filter.attach(1, &Hello { knows_output_orders: true, ..Hello::default() });
         assert_eq!(filter.take_new_orders(1, refused.clone(), false).len(), 1);
         assert_eq!(filter.take_new_orders(1, refused, false), [], "it knows");
     }
@@ -313,7 +300,6 @@ mod tests {
     #[test]
     fn output_is_stored_again_when_there_is_disk_space() {
         let (mut filter, run) = (OutputFilter::default(), RunId::default());
-        filter.attach(1, &Hello { knows_output_orders: true, ..Hello::default() });
         let mut reports = [output(run, "a")];
         let refused =
             filter.replace_output(None, &mut reports, &standing_with(None, true), |_| streamed(0));

@@ -2,7 +2,7 @@
 //! to wait for these threads.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::AtomicU64;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -24,11 +24,6 @@ pub struct CoordinatorStatus {
     fleet: Mutex<FleetView>,
     /// The size of the Raft log on the disk in bytes.
     pub log_bytes: AtomicU64,
-    /// True if every coordinator supports the newest kinds of agent reports. While false, the
-    /// content of such reports is dropped, because older coordinators could not apply it.
-    pub all_know: AtomicBool,
-    /// True if every coordinator supports artifacts. While false, reports about them are dropped.
-    pub all_support_artifacts: AtomicBool,
     /// The number of stored runs at the last full scan. Only available on the leader.
     pub runs: AtomicU64,
     /// The limits for stored data, and the free space on the disk.

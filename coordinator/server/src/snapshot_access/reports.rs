@@ -11,10 +11,7 @@ use tenon_blobs::SnapshotId;
 use tenon_fault::{Fault, Result};
 use tenon_node::{Handle, Holder};
 use tenon_proto::agent::v1::{AgentMessage, Report, agent_message, report};
-use tenon_replica::coordinator::Coordinator;
 use tokio::time::{Instant, timeout};
-
-use crate::api::stopping_error;
 
 /// The timeout for each request of a check, during which the agent's session waits.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
@@ -48,11 +45,7 @@ pub(crate) async fn remove_foreign_snapshots(
     if foreign.is_empty() {
         return Ok(());
     }
-    let unchecked = find_unchecked_runs(node).await?;
     for report in reports {
-        if report.attempt.as_ref().is_some_and(|attempt| unchecked.contains(&attempt.run_id)) {
-            continue;
-        }
         retain_snapshots(report, |snapshot| {
             let is_foreign = foreign.contains(snapshot);
             if is_foreign {
@@ -73,14 +66,7 @@ pub(crate) async fn remove_foreign_claims<Claim>(
 ) -> Result<()> {
     let named: BTreeSet<String> = saved.iter().map(|(_, snapshot)| snapshot.clone()).collect();
     let foreign = find_foreign(node, holder, named).await?;
-    if foreign.is_empty() {
-        return Ok(());
-    }
-    // Coordinators of older releases accept uploads without issuing receipts.
-    let is_upgraded = node.query(|coordinator: &Coordinator| {
-        coordinator.replica().has_runs_with_warm_caches().unwrap_or(true)
-    });
-    if is_upgraded.await.ok_or_else(stopping_error)? {
+    if !foreign.is_empty() {
         tracing::warn!(?holder, "ignoring a snapshot that the agent has not uploaded");
         saved.retain(|(_, snapshot)| !foreign.contains(snapshot));
     }
@@ -178,17 +164,6 @@ async fn find_foreign(
 async fn is_uploaded(node: &Handle, holder: &Holder, snapshot: &str) -> Result<bool> {
     let Ok(id) = snapshot.parse::<SnapshotId>() else { return Ok(false) };
     node.had_receipt_recently(holder, id).await
-}
-
-/// Returns the IDs of the active runs that were submitted before all coordinators were upgraded. An
-/// older coordinator may have accepted their uploads without issuing receipts.
-async fn find_unchecked_runs(node: &Handle) -> Result<BTreeSet<String>> {
-    let find = |coordinator: &Coordinator| {
-        let engine = coordinator.replica().engine();
-        let old = engine.runs().filter(|run| !engine.has_warm_caches(*run));
-        old.map(|run| run.to_string()).collect::<BTreeSet<_>>()
-    };
-    node.query(find).await.ok_or_else(stopping_error)
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use crate::event_buffer::EventBuffer;
 use crate::report::{Transfer, WorkspaceUse};
 use crate::run::Run;
 use crate::taskrun::{AttemptPhase, Context, TaskRunOutcome, TaskRunOutcomeKind};
-use crate::{Engine, RunId, Time, codes};
+use crate::{Engine, Rules, RunId, Time, codes};
 
 /// The reason of a task that cannot start because of a conflict.
 const CONFLICT_REASON: &str = "WorkspaceConflict";
@@ -40,7 +40,7 @@ impl Run {
         if self.task_runs[index].attempt.claims.starts.is_empty() {
             self.select_merges(index);
         }
-        let discards_caches = self.header.has_rules_of_generation_18();
+        let discards_caches = self.header.rules() == Rules::Current;
         let (mut failure, mut notes) = (None, Vec::new());
         for (name, start) in &self.task_runs[index].attempt.claims.starts {
             let history = self.claims.history(&self.header.namespace, name);

@@ -25,7 +25,7 @@ use crate::claims::{Claim, ClaimUse, DirectoryKind, Files, Writer};
 use crate::report::{Outcome, Report, Transfer, WorkspaceUse};
 use crate::shared::{ClaimChange, SharedClaims};
 use crate::taskrun::{AttemptChange, AttemptPhase, TaskRunOutcome, TaskRunState};
-use crate::{AttemptId, Engine, RunId};
+use crate::{AttemptId, Engine, Rules, RunId};
 pub(crate) use dependencies::PossibleWriters;
 pub(super) use merges::StartFiles;
 pub(crate) use placement::ChosenDirectories;
@@ -55,16 +55,7 @@ pub(crate) struct EndedUse {
 impl Run {
     /// Returns whether an attempt only starts again if its changes can be undone.
     fn discards_interrupted_changes(&self) -> bool {
-        self.header.has_rules_of_generation_18() && !self.materials.delegated
-    }
-
-    /// Returns how a Pod of this run uses each of its claims.
-    pub(crate) fn claim_accesses<'a>(&self, pod: &'a Pod) -> BTreeMap<&'a str, ClaimAccess> {
-        if self.header.has_rules_of_generation_17() {
-            pod.claims_beside_clean_copies()
-        } else {
-            pod.claims()
-        }
+        self.header.rules() == Rules::Current && !self.materials.delegated
     }
 
     /// Returns the claim of this run or the shared claim that a name refers to.
@@ -77,7 +68,7 @@ impl Run {
 
     /// Determines the claims for which an attempt that has just got its Pod can use a copy.
     pub(super) fn find_copyable_claims(&mut self, index: usize) {
-        if !self.header.has_rules_of_generation_17() || self.materials.delegated {
+        if self.materials.delegated {
             return;
         }
         let task_run = &self.task_runs[index];
@@ -117,7 +108,7 @@ impl Run {
         let (written, provided, layers) = Default::default();
         let (dirtied, uses) = (dirtied.cloned().collect(), workspaces.clone());
         let mut ended = EndedUse { written, provided, layers, uses, counts, dirtied, interruption };
-        for (name, access) in self.claim_accesses(pod) {
+        for (name, access) in pod.claims_beside_clean_copies() {
             if let Some(copy) = plan.copies.get(name) {
                 let start = plan.starts.get(name).filter(|_| access.writes);
                 ended.layers.extend(start.map(|start| (name.to_owned(), *start)));
@@ -133,9 +124,7 @@ impl Run {
                 ended.provided.insert(name.to_owned());
             }
         }
-        if matches!(outcome, Outcome::Infra { reason, .. } if reason == RESTORE_FAILURE)
-            && self.header.has_rules_of_generation_17()
-        {
+        if matches!(outcome, Outcome::Infra { reason, .. } if reason == RESTORE_FAILURE) {
             self.task_runs[index].attempt.claims.has_failed_restore = true;
         }
         Some(ended)
@@ -164,9 +153,7 @@ impl Run {
         for name in &ended.provided {
             let Some(claim) = self.claims.get_mut(namespace, name) else { continue };
             claim.confirm_move();
-            if let Some(saved) = saved_snapshot(&ended.uses, name)
-                && self.header.has_rules_of_generation_17()
-            {
+            if let Some(saved) = saved_snapshot(&ended.uses, name) {
                 claim.bytes = Some(saved.bytes);
                 claim.is_partial =
                     ended.uses.iter().any(|used| used.claim == *name && used.message.is_some());
@@ -305,6 +292,6 @@ impl Engine {
             }
             Some(ClaimUse { writes: writes || plan.repairs.contains(name), ..home })
         };
-        run.claim_accesses(pod).into_iter().filter_map(describe).collect()
+        pod.claims_beside_clean_copies().into_iter().filter_map(describe).collect()
     }
 }

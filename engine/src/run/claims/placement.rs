@@ -9,6 +9,7 @@ use crate::shared::SharedClaims;
 use crate::taskrun::TaskRunState;
 use crate::work::{FileAffinity, Requirements, StoreUse, restricts_steps};
 use crate::{AttemptId, Engine};
+use tenon_tekton::pod::Pod;
 
 /// The assumed speed of a restore, in bytes per millisecond.
 const TRANSFER_BYTES_PER_MS: u64 = 50_000;
@@ -101,13 +102,11 @@ impl Run {
         needs.unsaved = bound.iter().any(|claim| claim.files == Files::AtHome);
         let mut saved = free.into_iter().filter(|claim| claim.snapshot().is_some()).chain(copied);
         needs.near = saved.next().filter(|_| needs.home.is_none()).map(|claim| claim.home.clone());
-        if self.header.has_rules_of_generation_17() {
-            needs.affinity_to_files = self.affinity_to_files(shared, task_run);
-            let accesses = task_run.pod().map(|pod| self.claim_accesses(pod)).unwrap_or_default();
-            let mut separate = task_run.attempt.claims.starts.keys();
-            needs.saves_layers =
-                separate.any(|name| accesses.get(&**name).is_some_and(|access| access.writes));
-        }
+        needs.affinity_to_files = self.affinity_to_files(shared, task_run);
+        let accesses = task_run.pod().map(Pod::claims_beside_clean_copies).unwrap_or_default();
+        let mut separate = task_run.attempt.claims.starts.keys();
+        needs.saves_layers =
+            separate.any(|name| accesses.get(&**name).is_some_and(|access| access.writes));
         Arc::new(needs)
     }
 
@@ -119,7 +118,7 @@ impl Run {
         saves_by_default: bool,
     ) -> StoreUse {
         let mut homes = BTreeSet::new();
-        let accesses = task_run.pod().map(|pod| self.claim_accesses(pod)).unwrap_or_default();
+        let accesses = task_run.pod().map(Pod::claims_beside_clean_copies).unwrap_or_default();
         for (name, access) in accesses {
             let is_separate = task_run.attempt.claims.starts.contains_key(name);
             let held = shared.held(self.id(), &self.header.namespace, name);
@@ -178,7 +177,7 @@ impl Run {
         let mut chosen = ChosenDirectories::default();
         let Some(task_run) = self.task_run(task_run) else { return Some(chosen) };
         let (namespace, plan) = (&self.header.namespace, &task_run.attempt.claims);
-        let accesses = task_run.pod().map(|pod| self.claim_accesses(pod)).unwrap_or_default();
+        let accesses = task_run.pod().map(Pod::claims_beside_clean_copies).unwrap_or_default();
         for name in &task_run.requirements().claims {
             let claim = self.find_claim(shared, name);
             let at_home = claim.filter(|claim| claim.home == agent && claim.files != Files::None);
@@ -204,7 +203,7 @@ impl Run {
                 chosen.bases.insert(name.clone(), files.unwrap_or_default());
             }
             let may_be_lost = plan.has_failed_restore || self.has_lost(shared, name);
-            if may_be_lost && at_home.is_some() && self.header.has_rules_of_generation_17() {
+            if may_be_lost && at_home.is_some() {
                 chosen.repairs.insert(name.clone());
             }
         }
@@ -226,7 +225,7 @@ impl Run {
         let namespace = &self.header.namespace;
         self.claims.start_use((run, index), namespace, chosen.own.iter(), agent, keeps_previous);
         let accesses =
-            self.task_runs[index].pod().map(|pod| self.claim_accesses(pod)).unwrap_or_default();
+            self.task_runs[index].pod().map(Pod::claims_beside_clean_copies).unwrap_or_default();
         let take = |(name, snapshot): (String, Option<String>)| {
             let writes = accesses.get(&*name).is_some_and(|access| access.writes);
             let (claim, snapshot) = (&*name, snapshot.as_deref());
@@ -241,7 +240,7 @@ impl Run {
 
     /// Returns whether the previous home of a claim keeps its files until the new one has them.
     pub(crate) fn moves_claims_in_two_steps(&self) -> bool {
-        self.header.has_rules_of_generation_17() && !self.materials.delegated
+        !self.materials.delegated
     }
 }
 

@@ -3,7 +3,6 @@
 use super::*;
 use crate::RunId;
 use crate::task_cache::cached_result::{MAX_UNUSED_MS, SnapshotBase};
-use crate::task_cache::common_limits::{MAX_RESULTS, MAX_TOTAL_SNAPSHOT_BYTES};
 use crate::task_cache::{InputsKey, Snapshot, TaskTraits};
 
 /// Creates a result that is stored at the time `number`, with the snapshot `s<number>`.
@@ -49,10 +48,6 @@ fn of_main_branch(result: CachedResult) -> CachedResult {
     let scope = Some("main".to_owned());
     let main = TaskTraits { main_scope: scope.clone(), scope, ..TaskTraits::default() };
     CachedResult { traits: Some(Box::new(main)), ..result }
-}
-
-fn of_older_run(result: CachedResult) -> CachedResult {
-    CachedResult { has_namespace_limits: false, ..result }
 }
 
 fn table(namespace_tasks: u64, total_tasks: u64) -> ResultTable {
@@ -144,24 +139,6 @@ fn each_base_key_keeps_its_latest_results() {
     }
     assert_eq!(numbers(&table), Vec::from_iter(4..20));
     assert_eq!((table.with_base_key("base").count(), table.with_base_key("bas").count()), (16, 0));
-}
-
-#[test]
-fn the_common_limits_apply_until_a_run_of_generation_16_adds_a_result() {
-    let main = (0..800).map(|number| of_main_branch(result("a", number, 1)));
-    let all = main.chain((800..1_500).map(|number| result("b", number, 1)));
-    let mut table = ResultTable::new(TaskLimits::CLUSTER, all.map(of_older_run));
-    table.add(of_older_run(result("b", 1_500, 1)));
-    let kept = numbers(&table);
-    assert_eq!((kept.len(), kept[0], kept[749], kept[750]), (MAX_RESULTS, 50, 799, 1_251));
-    table.add(of_older_run(result("c", 1_501, MAX_TOTAL_SNAPSHOT_BYTES)));
-    assert_eq!(numbers(&table), Vec::from_iter(50..800));
-    assert!(table.is_list_changed && table.changed_keys.is_empty());
-
-    table.add(result("b", 1_502, 1));
-    table.add(of_older_run(result("c", 1_503, MAX_TOTAL_SNAPSHOT_BYTES)));
-    assert_eq!(numbers(&table).len(), 752);
-    assert_eq!(table.changed_keys, ["1502".to_owned()].into());
 }
 
 #[test]

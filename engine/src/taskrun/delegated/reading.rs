@@ -20,7 +20,7 @@ const RESOLUTION_MS: i64 = 1_000;
 /// The largest difference between the clocks of Tenon and Kubernetes without a warning.
 const MAX_SKEW_MS: i64 = 5_000;
 
-/// How far agents have read the current attempt. Only runs of generation 17 or later have it.
+/// How far agents have read the current attempt.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Reading {

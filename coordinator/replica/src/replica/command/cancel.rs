@@ -77,11 +77,6 @@ impl Cancel {
 }
 
 impl ReplicatedCommand for Cancel {
-    fn content_generation(&self) -> u32 {
-        // An older coordinator would ignore this field.
-        if self.forget { 2 } else { 0 }
-    }
-
     fn shift_times(&mut self, _: i64) {}
 
     fn apply(self, context: ApplyContext<'_>) -> Result<Reply> {

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use tenon_engine::Time;
 
-use super::{ApplyContext, ReplicatedCommand, TASK_CACHE_LIMITS};
+use super::{ApplyContext, ReplicatedCommand};
 use crate::directory_caches::{CacheFilter, CacheLimitChanges};
 use crate::error::Result;
 use crate::replica::Reply;
@@ -28,13 +28,6 @@ pub enum DirectoryCacheChange {
 }
 
 impl ReplicatedCommand for ChangeDirectoryCaches {
-    fn content_generation(&self) -> u32 {
-        match &self.change {
-            DirectoryCacheChange::Limits(changes) if !changes.tasks.is_empty() => TASK_CACHE_LIMITS,
-            _ => 0,
-        }
-    }
-
     fn shift_times(&mut self, _: i64) {}
 
     fn apply(self, context: ApplyContext<'_>) -> Result<Reply> {

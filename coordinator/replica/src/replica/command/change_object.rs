@@ -8,7 +8,7 @@ use tenon_engine::Time;
 use tenon_engine::plan::quota;
 
 use super::forget::REPETITION_PERIOD_MS;
-use super::{ApplyContext, ID_TOKEN_ISSUER, ID_TOKENS, QUOTAS, ReplicatedCommand, SINK, SINKS};
+use super::{ApplyContext, ReplicatedCommand};
 use crate::error::Result;
 use crate::replica::{ChangedSubject, ObjectKey, ObjectRecord, Replica, Reply};
 
@@ -52,18 +52,6 @@ pub enum ObjectChange {
 }
 
 impl ReplicatedCommand for ChangeObject {
-    fn content_generation(&self) -> u32 {
-        match self.key.kind.as_str() {
-            // An older coordinator would not send events to the sink.
-            SINK => SINKS,
-            // An older leader would not record that a run belongs to a pull request from a fork.
-            ID_TOKEN_ISSUER => ID_TOKENS,
-            // An older coordinator would accept runs that exceed the quota.
-            quota::object::KIND => QUOTAS,
-            _ => 0,
-        }
-    }
-
     fn shift_times(&mut self, _: i64) {}
 
     fn apply(self, context: ApplyContext<'_>) -> Result<Reply> {

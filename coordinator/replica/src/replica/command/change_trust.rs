@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use tenon_engine::Time;
 use tenon_trust::{Change, PoolChange};
 
-use super::{ApplyContext, ReplicatedCommand, generation};
+use super::{ApplyContext, ReplicatedCommand};
 use crate::error::Result;
 use crate::replica::Reply;
 
@@ -18,17 +18,6 @@ pub struct ChangeTrust {
 }
 
 impl ReplicatedCommand for ChangeTrust {
-    fn content_generation(&self) -> u32 {
-        match &self.change {
-            change if change.limits_login() => generation::LIMITED_LOGINS,
-            change if change.needs_sign_in_support() => generation::SIGN_IN,
-            change if change.grants_executor_role() => generation::EXECUTORS,
-            change if change.adds_session_token() => generation::SESSIONS,
-            Change::Pool(_) => generation::ELASTIC_AGENTS,
-            _ => 0,
-        }
-    }
-
     fn shift_times(&mut self, offset_ms: i64) {
         let shift = |time: i64| time.saturating_add(offset_ms);
         match &mut self.change {

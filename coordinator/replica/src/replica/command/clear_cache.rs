@@ -5,13 +5,9 @@ use tenon_engine::Time;
 use tenon_engine::task_cache::{CachedResult, TaskLimits};
 
 use super::{ApplyContext, ReplicatedCommand};
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::replica::record::keys;
 use crate::replica::{Replica, Reply};
-
-/// Prefix of the store keys for the results of runs from generation 16 on. Each value is a
-/// [`CachedResult`] as JSON. The results of older runs are one list in [`keys::REMEMBERED`].
-const KEY_PREFIX: &str = "cached-task/";
 
 /// Deletes results of cached tasks, so that these tasks run again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,16 +41,15 @@ impl ReplicatedCommand for ClearCache {
 impl Replica {
     pub(in crate::replica) fn load_remembered(&mut self) -> Result<()> {
         self.update_task_limits();
-        let results = self.load_json(KEY_PREFIX)?;
+        let results = self.load_json(keys::CACHED_TASK)?;
         self.engine.remember(results);
-        let Some(bytes) = self.store.get(keys::REMEMBERED)? else { return Ok(()) };
-        self.engine.import_remembered(&bytes).map_err(|error| Error::Record(error.to_string()))
+        Ok(())
     }
 
     /// Adds the changed results to the values that the next persist point writes.
     pub(in crate::replica) fn store_changed_results(&mut self) {
         for (key, json) in self.engine.export_changed_results() {
-            let key = format!("{KEY_PREFIX}{key}").into_bytes();
+            let key = keys::cached_task(&key);
             match json {
                 Some(json) => self.values.put(key, json),
                 None => self.values.remove(key),

@@ -18,12 +18,6 @@ pub(in crate::replica) struct ApplyContext<'a> {
 
 /// A command with its own file. Its struct must also have the field `time`.
 pub(super) trait ReplicatedCommand {
-    /// Returns the [generation](super::GENERATION) that the values in this command need, if they
-    /// are newer than the command itself.
-    fn content_generation(&self) -> u32 {
-        0
-    }
-
     /// Moves deadlines and expiry times when the clock correction has moved `time` by `offset_ms`.
     fn shift_times(&mut self, offset_ms: i64);
 
@@ -37,11 +31,11 @@ pub(super) trait ReplicatedCommand {
 /// field `time`, and names the method of [`ApplyContext`] that receives its fields.
 macro_rules! commands {
     (
-        own_file { $($name:ident($module:ident::$type:ident) since $since:expr,)* }
+        own_file { $($name:ident($module:ident::$type:ident) ,)* }
         inline { $(
             $(#[$doc:meta])*
             $variant:ident { $($(#[$attribute:meta])* $field:ident: $field_type:ty,)* }
-                since $generation:expr => $method:ident,
+                 => $method:ident,
         )* }
     ) => {
         $(
@@ -54,8 +48,6 @@ macro_rules! commands {
             }
         )*
 
-        $(const _: () = assert!(matches!($since, 0..=GENERATION), "increment `GENERATION`");)*
-        $(const _: () = assert!(matches!($generation, 0..=GENERATION), "increment `GENERATION`");)*
 
         /// A command in the replicated log, which changes the state of the cluster.
         #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -84,14 +76,6 @@ macro_rules! commands {
                 }
             }
 
-            /// Returns the first [`GENERATION`] that supports this command. The command must not be
-            /// proposed before all coordinators support this generation.
-            pub fn generation(&self) -> u32 {
-                match self {
-                    $(Command::$name(command) => command.content_generation().max($since),)*
-                    $(Command::$variant { .. } => $generation,)*
-                }
-            }
 
             pub(super) fn apply(self, context: ApplyContext<'_>) -> crate::Result<Reply> {
                 match self {

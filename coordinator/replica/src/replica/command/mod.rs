@@ -7,6 +7,7 @@
 //! A command contains all values that do not follow from the state, such as times, IDs and
 //! placements. Applying it therefore has the same result on all coordinators. A coordinator that
 //! does not know a command stops, because its state would otherwise differ (see [`crate::entry`]).
+//! A command that the previous release lacks must therefore wait for [`Upgrade`].
 
 mod cancel;
 mod cancel_task;
@@ -23,7 +24,6 @@ mod decide;
 mod declaration;
 mod deliver;
 mod forget;
-mod generation;
 mod inline;
 mod mark_files;
 mod release;
@@ -35,6 +35,7 @@ mod submit;
 mod submit_numbered;
 #[cfg(test)]
 mod tests;
+mod upgrade;
 
 use serde::{Deserialize, Serialize};
 use tenon_engine::custom::CustomTaskUpdate;
@@ -42,7 +43,6 @@ use tenon_engine::{AttemptId, Report, RunId, Time};
 
 pub(super) use declaration::ApplyContext;
 pub(super) use forget::REPETITION_PERIOD_MS;
-pub use generation::*;
 
 use crate::Coordinator;
 use crate::directory_caches::SecretUse;
@@ -57,32 +57,32 @@ pub const ID_TOKEN_ISSUER: &str = "IdTokenIssuer";
 /// This lets schedules keep recording their progress, for example.
 const MAX_SMALL_CHANGE_BYTES: usize = 16 << 10;
 
-// `since` is the first `GENERATION` that can apply the command. The names of variants and fields
-// are the stored format of the log, and must never change.
+// The names of variants and fields are the stored format of the log, and must never change.
 commands! {
     own_file {
-        Cancel(cancel::Cancel) since 0,
-        CancelTask(cancel_task::CancelTask) since 9,
-        ChangeAgent(change_agent::ChangeAgent) since 0,
-        ChangeArtifacts(change_artifacts::ChangeArtifacts) since ARTIFACTS,
-        ChangeClaim(change_claim::ChangeClaim) since 1,
-        ChangeDirectoryCaches(change_directory_caches::ChangeDirectoryCaches) since WARM_CACHES,
-        ChangeMetadata(change_metadata::ChangeMetadata) since 9,
-        ChangeObject(change_object::ChangeObject) since 2,
-        ClearCache(clear_cache::ClearCache) since CACHE,
-        CompleteMerge(complete_merge::CompleteMerge) since CLAIM_COPIES,
-        Decide(decide::Decide) since EXECUTORS,
-        Deliver(deliver::Deliver) since SINKS,
-        Forget(forget::Forget) since 1,
-        MarkFiles(mark_files::MarkFiles) since LOST_FILES,
-        Release(release::Release) since 0,
-        ReportDisk(report_disk::ReportDisk) since 8,
-        Resolve(resolve::Resolve) since REFERENCES,
-        Retain(retain::Retain) since 5,
-        SaveClaims(save_claims::SaveClaims) since ELASTIC_AGENTS,
-        Submit(submit::Submit) since 0,
-        SubmitNumbered(submit_numbered::SubmitNumbered) since RUN_NUMBERS,
-        Trust(change_trust::ChangeTrust) since 0,
+        Cancel(cancel::Cancel),
+        CancelTask(cancel_task::CancelTask),
+        ChangeAgent(change_agent::ChangeAgent),
+        ChangeArtifacts(change_artifacts::ChangeArtifacts),
+        ChangeClaim(change_claim::ChangeClaim),
+        ChangeDirectoryCaches(change_directory_caches::ChangeDirectoryCaches),
+        ChangeMetadata(change_metadata::ChangeMetadata),
+        ChangeObject(change_object::ChangeObject),
+        ClearCache(clear_cache::ClearCache),
+        CompleteMerge(complete_merge::CompleteMerge),
+        Decide(decide::Decide),
+        Deliver(deliver::Deliver),
+        Forget(forget::Forget),
+        MarkFiles(mark_files::MarkFiles),
+        Release(release::Release),
+        ReportDisk(report_disk::ReportDisk),
+        Resolve(resolve::Resolve),
+        Retain(retain::Retain),
+        SaveClaims(save_claims::SaveClaims),
+        Submit(submit::Submit),
+        SubmitNumbered(submit_numbered::SubmitNumbered),
+        Trust(change_trust::ChangeTrust),
+        Upgrade(upgrade::Upgrade),
     }
     inline {
         /// Places an attempt of a task on an agent, which then executes it.
@@ -95,10 +95,10 @@ commands! {
             /// them, because the state contains them in encrypted form.
             #[serde(default, skip_serializing_if = "SecretUse::is_none")]
             secrets: SecretUse,
-            /// See [`tenon_engine::Event::claim_wait_ms`]. Only for runs of generation 17 or later.
+            /// See [`tenon_engine::Event::claim_wait_ms`].
             #[serde(default, skip_serializing_if = "Option::is_none")]
             claim_wait_ms: Option<i64>,
-        } since 0 => place,
+        } => place,
         /// Records why no agent can currently execute an attempt.
         Defer {
             /// The attempt that waits for an agent.
@@ -108,14 +108,14 @@ commands! {
             reason: String,
             /// The reason as a text for users.
             message: String,
-        } since 0 => defer,
+        } => defer,
         /// Fails a waiting attempt that needs more than the whole quota of its namespace.
         Reject {
             /// The attempt that fails.
             attempt: AttemptId,
             /// The error message for users.
             message: String,
-        } since QUOTAS => reject,
+        } => reject,
         /// Registers a newly connected agent, or updates its capacity or lease.
         ///
         /// If the agent has restarted, its previous attempts are marked as lost unless the new
@@ -137,7 +137,7 @@ commands! {
             /// The Raft term in which this command was proposed. The command is ignored in a later
             /// term, because the agent may have restarted since.
             term: u64,
-        } since 0 => register_agent,
+        } => register_agent,
         /// Applies an agent's report about an attempt. A report that was already applied has no
         /// effect.
         Report {
@@ -152,7 +152,7 @@ commands! {
             /// The content of the report. Step output can be large, so a log entry stores it as
             /// binary data after the JSON text of the command.
             report: Report,
-        } since 0 => report,
+        } => report,
         /// Skips a report that this release cannot decode, so that the next report can be applied.
         Skip {
             /// The name of the agent.
@@ -161,7 +161,7 @@ commands! {
             incarnation: String,
             /// The number of the report. The reports of each process are numbered from 1.
             number: u64,
-        } since 0 => skip,
+        } => skip,
         /// Updates the state of an attempt of a custom task.
         Custom {
             /// The attempt of the custom task.
@@ -169,7 +169,7 @@ commands! {
             /// The update to the custom task. In a Raft log entry, any output lines are stored as
             /// raw bytes after the command's JSON.
             news: CustomTaskUpdate,
-        } since EXECUTORS => custom,
+        } => custom,
         /// Declares an agent lost, because it was shut down or has been silent for longer than its
         /// lease. Its attempts can then be placed on other agents.
         Lost {
@@ -187,7 +187,7 @@ commands! {
             /// The Raft term in which this command was proposed. The command is ignored in a later
             /// term, because the agent may have connected to the new leader.
             term: u64,
-        } since 0 => declare_lost,
+        } => declare_lost,
         /// Records that the remote references of a run could not be fetched. The leader tries again
         /// later.
         Unresolved {
@@ -195,16 +195,16 @@ commands! {
             run: RunId,
             /// The reason as a text for users.
             message: String,
-        } since 7 => record_unresolved,
+        } => record_unresolved,
         /// Processes all deadlines that have passed, such as timeouts.
-        Tick {} since 0 => tick,
+        Tick {} => tick,
         /// Ends a run that cannot be continued.
         Abandon {
             /// The run that cannot be continued.
             run: RunId,
             /// The reason as a text for users.
             message: String,
-        } since 0 => abandon,
+        } => abandon,
         /// Records the newly elected leader. That coordinator takes up its leader duties when it
         /// applies this command.
         Lead {
@@ -214,36 +214,36 @@ commands! {
             name: String,
             /// The Raft term of the leader.
             term: u64,
-        } since 0 => lead,
+        } => lead,
         /// Reserves a Raft ID for a coordinator that is joining the cluster. Raft IDs are never
         /// reused.
-        NewNode {} since 0 => reserve_node_id,
+        NewNode {} => reserve_node_id,
         /// Changes the URL at which a coordinator can be reached.
         Move {
             /// The Raft ID of the coordinator.
             node: u64,
             /// The new URL of the coordinator.
             url: String,
-        } since 0 => move_node,
+        } => move_node,
         /// Records which events were already sent to the tracing backend.
         Traced {
             /// The index of the first event log record that was not sent yet. If a higher index is
             /// already recorded, the command has no effect.
             next: u64,
-        } since 0 => record_traced,
+        } => record_traced,
         /// Records which log lines were already sent to the OpenTelemetry backend.
         Logged {
             /// The index of the first event log record that was not sent yet. If a higher index is
             /// already recorded, the command has no effect.
             next: u64,
-        } since 6 => record_logged,
+        } => record_logged,
         /// Measures how long the cluster takes to commit data. The command does not change the
         /// state.
         Probe {
             /// Filler data whose size determines how much data the probe commits.
             #[serde(skip)]
             payload: Vec<u8>,
-        } since 0 => probe,
+        } => probe,
     }
 }
 

@@ -5,8 +5,7 @@ use serde::{Deserialize, Serialize};
 use tenon_engine::{Submission, Time};
 use tenon_intake::PreparedRun;
 
-use super::submit::has_new_credential_rules;
-use super::{ApplyContext, BUILD_CACHES, ReplicatedCommand, Submit};
+use super::{ApplyContext, ReplicatedCommand, Submit};
 use crate::coordinator::RequestError;
 use crate::error::Result;
 use crate::replica::Reply;
@@ -39,10 +38,6 @@ impl Resolve {
 }
 
 impl ReplicatedCommand for Resolve {
-    fn content_generation(&self) -> u32 {
-        if has_new_credential_rules(&self.submission) { BUILD_CACHES } else { 0 }
-    }
-
     fn shift_times(&mut self, _: i64) {}
 
     fn apply(self, context: ApplyContext<'_>) -> Result<Reply> {

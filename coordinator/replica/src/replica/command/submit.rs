@@ -4,14 +4,11 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use tenon_engine::cluster_run::ConversionError;
-use tenon_engine::{Rerun, Submission, Time};
+use tenon_engine::{Rules, Submission, Time};
 use tenon_intake::PreparedRun;
 use tenon_journal::bugs;
 
-use super::{
-    ApplyContext, BUILD_CACHES, CACHE, CLAIM_COPIES, COMMIT_DETAILS, EVENT_CONTEXT, LISTENERS,
-    ORIGINS, REFERENCES, REQUIRED_OBJECTS, ReplicatedCommand, WARM_CACHES,
-};
+use super::{ApplyContext, ReplicatedCommand};
 use crate::coordinator::RequestError;
 use crate::error::Result;
 use crate::history;
@@ -19,19 +16,8 @@ use crate::masking::SecretValues;
 use crate::replica::index::RecentRun;
 use crate::replica::ranges::Ranges;
 use crate::replica::record::{KeyRecord, keys};
-use crate::replica::{ObjectKey, Replica, Reply, RunRecord};
-use crate::seal::{NonceSource, SealKey};
-
-/// The store key that exists from the first run with a context on.
-const HAS_CONTEXT_KEY: &[u8] = b"has-run-context";
-/// The store key that exists from the first run that can use warm caches on.
-const HAS_WARM_CACHES_KEY: &[u8] = b"has-warm-caches";
-/// The store key that exists from the first run that can use build caches on.
-const HAS_BUILD_CACHES_KEY: &[u8] = b"has-build-caches";
-/// The store key that exists from the first run that can use copies of claims on.
-const HAS_CLAIM_COPIES_KEY: &[u8] = b"has-claim-copies";
-/// The store key that exists from the first run whose tasks require the objects that they name on.
-const HAS_REQUIRED_OBJECTS_KEY: &[u8] = b"has-required-objects";
+use crate::replica::{ObjectKey, Reply, RunRecord};
+use crate::seal::SealKey;
 
 /// Submits a new run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -81,11 +67,8 @@ impl Submit {
             // The engine rejects the run when it starts, unless its references are resolved first.
             Some(Err(ConversionError::Refused(_))) | None => None,
         };
-        // Only a cluster of generation 15 gives its runs warm caches.
-        let nonce =
-            if submission.has_warm_caches() { NonceSource::Content } else { NonceSource::RunId };
         let sealed = match seal {
-            Some(seal) => seal.seal(submission.run_id, &materials, nonce),
+            Some(seal) => seal.seal(submission.run_id, &materials),
             None if materials.is_empty() => Vec::new(),
             None => return Err(RequestError::NoKey),
         };
@@ -104,76 +87,10 @@ impl Submit {
 }
 
 impl ReplicatedCommand for Submit {
-    fn content_generation(&self) -> u32 {
-        match &*self.submission {
-            // An older coordinator would apply other rules to the run.
-            run if run.generation() >= Some(REQUIRED_OBJECTS) => REQUIRED_OBJECTS,
-            run if run.rerun.iter().any(|rerun| rerun.identity.is_some()) => REQUIRED_OBJECTS,
-            // An older coordinator could not read this flag.
-            run if run.flags.require_git_ssh_secret_known_hosts => REQUIRED_OBJECTS,
-            run if run.generation() >= Some(CLAIM_COPIES) => CLAIM_COPIES,
-            run if run.rerun.as_ref().is_some_and(Rerun::has_kept_rows) => CLAIM_COPIES,
-            run if run.origin.iter().any(|origin| !origin.trigger_with_secrets.is_empty()) => {
-                CLAIM_COPIES
-            }
-            run if !run.flags.coschedule.allows_only_one_claim() => CLAIM_COPIES,
-            run if run.generation() >= Some(BUILD_CACHES) => BUILD_CACHES,
-            run if has_new_credential_rules(run) => BUILD_CACHES,
-            // An older coordinator could not read the origin.
-            run if run.origin.as_ref().is_some_and(|origin| origin.has_listener()) => LISTENERS,
-            // An older coordinator would ignore the annotations for inputs and cached directories.
-            run if run.has_warm_caches() => WARM_CACHES,
-            // An older coordinator would store other events.
-            run if run.context.is_some() => EVENT_CONTEXT,
-            // An older coordinator would let the run use the cache and the claims of all others.
-            run if run.origin.is_some() => ORIGINS,
-            // An older coordinator would store a different summary of the run.
-            run if !history::commit_details_of(run).is_empty() => COMMIT_DETAILS,
-            // An older coordinator would run the task instead of using its cached result.
-            run if run.is_remembered() => CACHE,
-            // An older coordinator would start the run without its remote references.
-            run if run.to_resolve => REFERENCES,
-            // An older coordinator would ignore `only`, or place the tasks on agents instead of the
-            // Kubernetes cluster.
-            run if self.only || run.delegated => 2,
-            // An older leader would start the run with an empty workspace.
-            run if run.snapshots().next().is_some() => 1,
-            _ => 0,
-        }
-    }
-
     fn shift_times(&mut self, _: i64) {}
 
     fn apply(self, context: ApplyContext<'_>) -> Result<Reply> {
         self.add_run(context, false)
-    }
-}
-
-impl Replica {
-    /// Returns whether the cluster has ever accepted a run whose events show its context.
-    pub fn has_runs_with_context(&self) -> Result<bool> {
-        Ok(self.values.get(HAS_CONTEXT_KEY)?.is_some())
-    }
-
-    /// Returns whether the cluster has ever accepted a run that can use warm caches.
-    pub fn has_runs_with_warm_caches(&self) -> Result<bool> {
-        Ok(self.values.get(HAS_WARM_CACHES_KEY)?.is_some())
-    }
-
-    /// Returns whether the cluster has ever accepted a run that can use build caches.
-    pub fn has_runs_with_build_caches(&self) -> Result<bool> {
-        Ok(self.values.get(HAS_BUILD_CACHES_KEY)?.is_some())
-    }
-
-    /// Returns whether the cluster has ever accepted a run that can use copies of claims.
-    pub fn has_runs_with_claim_copies(&self) -> Result<bool> {
-        Ok(self.values.get(HAS_CLAIM_COPIES_KEY)?.is_some())
-    }
-
-    /// Returns whether the cluster has ever accepted a run whose tasks require the objects that they
-    /// name.
-    pub fn has_runs_with_required_objects(&self) -> Result<bool> {
-        Ok(self.values.get(HAS_REQUIRED_OBJECTS_KEY)?.is_some())
     }
 }
 
@@ -223,23 +140,6 @@ impl Submit {
         if is_numbered {
             replica.assign_run_number(&mut submission)?;
         }
-        if submission.context.is_some() && !replica.has_runs_with_context()? {
-            replica.values.put(HAS_CONTEXT_KEY.to_vec(), b"true".to_vec());
-        }
-        if submission.has_warm_caches() && !replica.has_runs_with_warm_caches()? {
-            replica.values.put(HAS_WARM_CACHES_KEY.to_vec(), b"true".to_vec());
-        }
-        if submission.generation() >= Some(BUILD_CACHES) && !replica.has_runs_with_build_caches()? {
-            replica.values.put(HAS_BUILD_CACHES_KEY.to_vec(), b"true".to_vec());
-        }
-        if submission.generation() >= Some(CLAIM_COPIES) && !replica.has_runs_with_claim_copies()? {
-            replica.values.put(HAS_CLAIM_COPIES_KEY.to_vec(), b"true".to_vec());
-        }
-        if submission.generation() >= Some(REQUIRED_OBJECTS)
-            && !replica.has_runs_with_required_objects()?
-        {
-            replica.values.put(HAS_REQUIRED_OBJECTS_KEY.to_vec(), b"true".to_vec());
-        }
         let mut record = RunRecord {
             submission: replica.recorder.begin(&submission, time, &sealed)?,
             changed: index,
@@ -267,7 +167,7 @@ impl Submit {
         replica.index.recent().insert(run, recent);
         submission.origin.take_if(|_| bugs::is_on(bugs::Bug::IgnoreOrigin));
         if bugs::is_on(bugs::Bug::KeepInterruptedChanges) {
-            submission.context.get_or_insert_default().generation = Some(CLAIM_COPIES);
+            submission.context.get_or_insert_default().set_rules(Rules::Previous);
         }
         replica.apply_to_engine(
             index,
@@ -276,14 +176,6 @@ impl Submit {
         )?;
         Ok(Reply::Submitted { run, existing: false })
     }
-}
-
-/// Returns whether the run has `disable-creds-init`, which older coordinators cannot read, or the
-/// connection of a ServiceAccount, which they would mask differently.
-pub(super) fn has_new_credential_rules(run: &Submission) -> bool {
-    let mut secrets = run.service_accounts.values().flat_map(|account| &account.secrets);
-    run.flags.disable_creds_init
-        || secrets.any(|secret| tenon_tekton::connection::account_name(&secret.name).is_some())
 }
 
 #[cfg(test)]
@@ -302,7 +194,6 @@ mod tests {
             let (repository, commit) = ("app".to_owned(), commit.to_owned());
             let push = VerifiedOrigin { namespace, repository, commit, ..Default::default() };
             let origin = if rerun_of.is_some() { push.for_rerun("ada") } else { push };
-            command.submission.context.get_or_insert_default().has_warm_caches = true;
             command.submission.origin = Some(origin.into());
             command.submission.rerun = rerun_of.map(|of| Rerun::whole(id(of)));
             member.apply(&Command::Submit(command));

@@ -8,9 +8,6 @@ use crate::error::Result;
 use crate::replica::Reply;
 
 /// Submits a run that gets a number.
-///
-/// This is a separate command, because an older coordinator would ignore a new field of [`Submit`].
-/// Its counters would then differ from those of the other coordinators after its upgrade.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct SubmitNumbered {
     /// The time at which the cluster accepted the run.
@@ -19,10 +16,6 @@ pub struct SubmitNumbered {
 }
 
 impl ReplicatedCommand for SubmitNumbered {
-    fn content_generation(&self) -> u32 {
-        self.submit.content_generation()
-    }
-
     fn shift_times(&mut self, _: i64) {}
 
     fn apply(self, context: ApplyContext<'_>) -> Result<Reply> {
