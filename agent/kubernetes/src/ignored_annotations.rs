@@ -7,12 +7,11 @@ use tenon_task::backend::Sink;
 use tenon_tekton::pod::Pod;
 
 /// The annotations without an effect, each with the consequence for the user.
-const IGNORED: [(&str, &str); 5] = [
+const IGNORED: [(&str, &str); 4] = [
     ("tenon.dev/cache", "tasks always run"),
     ("tenon.dev/inputs", "tasks always run, and see all files"),
     ("tenon.dev/cache-paths", "no directories are cached"),
     ("tenon.dev/build-cache-paths", "no directories are cached"),
-    ("tenon.dev/isolation", "the cluster decides how Pods are isolated"),
 ];
 
 /// The annotations about which a run has already had a warning.
