@@ -13,7 +13,11 @@ use serde_json::Value;
 pub type Rewrite = fn(&[u8]) -> Vec<u8>;
 
 /// Values that the current code deliberately writes differently, as kind of record and path.
-const MIGRATED: &[(&str, &str)] = &[];
+const MIGRATED: &[(&str, &str)] = &[
+    // Only runs without an observer used these to find a TaskRun.
+    ("agent-kubernetes-attempt", ".wanted.task"),
+    ("agent-kubernetes-attempt", ".wanted.row"),
+];
 
 /// Returns the folder that contains one folder for each format.
 pub fn root() -> PathBuf {

@@ -17,9 +17,7 @@ use serde_json::json;
 use tenon_entrypoint::frame::Frame;
 use tenon_proto::agent::v1::ended::Outcome;
 use tenon_proto::agent::v1::observed::Fact;
-use tenon_proto::agent::v1::{
-    Infra, Ran, Refused, SidecarStarted, StepStarted, Stopped, TaskInvocation, report::What,
-};
+use tenon_proto::agent::v1::{Ran, SidecarStarted, StepStarted, TaskInvocation, report::What};
 use tenon_task::backend::Sink;
 use tenon_task::cancel::Cancel;
 use tenon_task::clock::now_ms;
@@ -41,11 +39,10 @@ use super::observer::report_facts;
 use super::record_writer::RecordWriter;
 use super::run::RunView;
 use super::state::{
-    AttemptEnd, AttemptSelector, AttemptState, ContainerResult, ContainerState, container_name,
-    find_state, merge_states,
+    AttemptSelector, AttemptState, ContainerResult, ContainerState, container_name, find_state,
+    merge_states,
 };
 use super::waits::{Awaited, WaitWatcher};
-use crate::codes;
 
 /// The capacity of the channel that carries events from the output reader thread to the reporting
 /// task.
@@ -72,11 +69,6 @@ pub(super) struct FollowPlan {
 }
 
 impl FollowPlan {
-    /// Returns whether the attempt's run has an observer, which then takes care of the whole run.
-    pub fn has_observer(&self) -> bool {
-        self.wanted.task_run.is_some()
-    }
-
     /// Prepares to report the progress of a new attempt, and creates the record files of its
     /// containers.
     pub fn new(
@@ -112,13 +104,17 @@ impl AttemptSelector {
                     task was sent separately",
             )
         })?;
+        if delegated.task_run.is_empty() {
+            return Err(refuse(
+                "the task names no TaskRun, because an older release has started its run; submit \
+                    the run again",
+            ));
+        }
         let pod = Pod::from_json(&task.pod_json)
             .map_err(|_| refuse("the Pod specification of the TaskRun is invalid"))?;
         check_container_names(&pod)?;
         Ok(AttemptSelector {
-            task_run: Some(delegated.task_run.clone()).filter(|name| !name.is_empty()),
-            task: Some(delegated.pipeline_task.clone()).filter(|task| !task.is_empty()),
-            row: delegated.matrix_index,
+            task_run: delegated.task_run.clone(),
             attempt: task.attempt.as_ref().map_or(1, |attempt| attempt.attempt),
             steps: pod.steps.into_iter().map(|step| step.name).collect(),
             sidecars: pod.sidecars.into_iter().map(|sidecar| sidecar.name).collect(),
@@ -153,7 +149,7 @@ pub(super) async fn wait_for_pod(
     });
     let task_run = loop {
         let state = find_state(wanted, &view.place, &view.runs.borrow(), &view.task_runs.borrow());
-        if state.pod.is_some() || state.end.is_some() {
+        if state.pod.is_some() || state.verdict.is_some() {
             return Ok(());
         }
         tokio::select! {
@@ -283,13 +279,13 @@ impl<'a> FollowedAttempt<'a> {
         })
     }
 
-    /// Reports the progress of the attempt until it has ended, and returns its outcome.
+    /// Reports the progress of the attempt until it has ended. The outcome is always `Ran`, because
+    /// Tekton's verdict says whether the attempt has succeeded.
     pub async fn run(mut self, waits: &WaitWatcher<'_>) -> Result<Outcome, Failure> {
         self.update_state()?;
-        // An attempt without an observer reports no facts.
-        let mut has_reported_start = self.wanted.task_run.is_none();
+        let mut has_reported_start = false;
         let mut has_reported_verdict = false;
-        let end = loop {
+        loop {
             if !has_reported_start && let Some(start_ms) = self.state.start_ms {
                 report_facts(self.sink, start_ms, vec![Fact::Created(true)], &[]).await;
                 has_reported_start = true;
@@ -307,10 +303,9 @@ impl<'a> FollowedAttempt<'a> {
                 report_facts(self.sink, time_ms, facts, &self.masked.current()).await;
                 has_reported_verdict = true;
             }
-            if let Some(end) = self.state.end.clone()
-                && self.end_reported.iter().all(|&is_reported| is_reported)
-            {
-                break end;
+            let has_more = self.end_reported.iter().any(|&is_reported| !is_reported);
+            if has_reported_verdict && !has_more {
+                return Ok(Outcome::Ran(Ran {}));
             }
             let due = match self.stop {
                 StopProgress::NotRequested => None,
@@ -318,7 +313,6 @@ impl<'a> FollowedAttempt<'a> {
             };
             let (cancel, is_cancelled) =
                 (self.cancel, matches!(self.stop, StopProgress::Cancelled(_)));
-            let has_more = self.end_reported.iter().any(|&is_reported| !is_reported);
             tokio::select! {
                 biased;
                 () = cancel.unwanted.cancelled() => return Err(Failure::Stopped),
@@ -343,15 +337,9 @@ impl<'a> FollowedAttempt<'a> {
                         self.sink.note(&note).await;
                     }
                 }
-                () = self.run.changed(), if self.state.end.is_none() => self.update_state()?,
+                () = self.run.changed(), if self.state.verdict.is_none() => self.update_state()?,
             }
-        };
-        let mut outcome = outcome(end, self.cancel).await;
-        if let Outcome::Refused(refused) = &mut outcome {
-            waits.add_problem(Awaited::attempt(&self.run, self.wanted), &mut refused.message).await;
-            refused.message = self.masker.current().mask(&refused.message);
         }
-        Ok(outcome)
     }
 
     /// Reacts to a change of the run in the cluster: starts to read logs, and reports progress.
@@ -365,7 +353,7 @@ impl<'a> FollowedAttempt<'a> {
         let mut now = merge_states(&self.state, now);
         // The TaskRun can be deleted while its last output is read.
         if self.state.verdict.is_some() {
-            (now.verdict, now.end) = (self.state.verdict.clone(), self.state.end.clone());
+            now.verdict.clone_from(&self.state.verdict);
         }
         if now.waits_for != self.state.waits_for && !now.waits_for.is_empty() {
             self.sink.progress(&now.waits_for, 0, 0);
@@ -400,7 +388,7 @@ impl<'a> FollowedAttempt<'a> {
                     let (time_ms, ended) = (result.time_ms, result.ended.clone());
                     record.add(&Frame::Ended { time_ms, ended })?;
                 }
-            } else if now.end.is_some() {
+            } else if now.verdict.is_some() {
                 // The attempt has ended, so there will be no more information about this container.
                 self.follower.mark_dead(index);
             }
@@ -500,24 +488,6 @@ impl<'a> FollowedAttempt<'a> {
         let path = Resource::TaskRuns.object_path(&self.run.place.namespace, name);
         let api = Arc::clone(&self.api);
         self.cancel_request.spawn(async move { request_cancellation(&api, &path).await });
-    }
-}
-
-async fn outcome(end: AttemptEnd, cancel: &Cancel) -> Outcome {
-    match end {
-        AttemptEnd::Ran => Outcome::Ran(Ran {}),
-        AttemptEnd::Refused { reason, message } => Outcome::Refused(Refused { reason, message }),
-        AttemptEnd::Removed { message } => {
-            Outcome::Infra(Infra { reason: codes::INFRA_RUN_REMOVED.to_owned(), message })
-        }
-        // Usually the engine has requested the end of this attempt too, and its message will arrive
-        // soon.
-        AttemptEnd::Cut { reason, message } => {
-            match tokio::time::timeout(CANCEL_DELAY, cancel.stop.cancelled()).await {
-                Ok(()) => Outcome::Stopped(Stopped {}),
-                Err(_) => Outcome::Refused(Refused { reason, message }),
-            }
-        }
     }
 }
 

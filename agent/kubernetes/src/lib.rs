@@ -389,6 +389,7 @@ impl ClusterBackend {
             self.remove_if_unwanted(&attempt, cancel).await;
             return ended;
         }
+        let wanted = AttemptSelector::of(task)?;
         let key = attempt_key(&attempt);
         let dir = PodDir::create(&self.options.data_dir, &key, &self.options.owner)?;
         self.record_claims(task);
@@ -396,8 +397,6 @@ impl ClusterBackend {
         let view = self.view(&attempt, &waits, cancel).await?;
         let known = self.run_state(&attempt.run_id);
         known.ignored_annotations.warn(&task.pod_json, sink).await;
-        let wanted = AttemptSelector::of(task)?;
-        let has_observer = wanted.task_run.is_some();
         let report = async {
             // Only the real Pod has the final names of its Secrets. Their values become part of the
             // plan before any output is read, so a restarted agent masks them too.
@@ -413,12 +412,7 @@ impl ClusterBackend {
             dir.begin(&attempt)?;
             self.follow(&view, &plan, &BTreeMap::new(), &waits, sink, cancel).await
         };
-        let ended = waits.explain("", || Awaited::attempt(&view, &wanted), report).await;
-        if !has_observer {
-            self.copy_files_back(&attempt, view, sink, cancel).await;
-            self.remove_if_unwanted(&attempt, cancel).await;
-        }
-        ended
+        waits.explain("", || Awaited::attempt(&view, &wanted), report).await
     }
 
     /// Reads the values of the cluster's Secrets before the output of an attempt, and warns about
@@ -467,14 +461,15 @@ impl ClusterBackend {
     ) -> Result<Outcome, Failure> {
         let dir = PodDir::of(&self.options.data_dir, &attempt_key(attempt))?;
         let plan: FollowPlan = dir.saved().ok_or_else(Failure::lost_specification)?;
+        if plan.wanted.task_run.is_empty() {
+            return Err(Failure::lost_after_restart(
+                "it cannot continue a run that an older release has started without an observer",
+            ));
+        }
         let waits = WaitWatcher::new(&self.api, Some(sink));
         let view = self.view(attempt, &waits, cancel).await?;
         let report = self.follow(&view, &plan, marks, &waits, sink, cancel);
-        let ended = waits.explain("", || Awaited::attempt(&view, &plan.wanted), report).await;
-        if !plan.has_observer() {
-            self.copy_files_back(attempt, view, sink, cancel).await;
-        }
-        ended
+        waits.explain("", || Awaited::attempt(&view, &plan.wanted), report).await
     }
 
     /// Reports the progress of an attempt until it has ended.
@@ -643,7 +638,7 @@ impl Backend for ClusterBackend {
         _keep_claims: bool,
     ) -> BoxFuture<'a, Result<(), BackendError>> {
         Box::pin(async move {
-            // The last attempt has copied the files back, unless it was stopped. Only a local
+            // The observer has copied the files back, unless it was stopped. Only a local
             // process can still use them then.
             if !self.options.owner.is_agent() {
                 self.copy_back(&self.run_state(run_id), None).await;

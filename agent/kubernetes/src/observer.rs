@@ -76,7 +76,7 @@ impl ClusterBackend {
             never = refresh_secrets(&self.api, &known, &view) => match never {},
             () = stopped => return Err(Failure::Stopped),
         }
-        self.copy_files_back(attempt, view.clone(), sink, cancel).await;
+        self.copy_files_back(&view.place, sink, cancel).await;
         Ok(Outcome::Ran(Ran {}))
     }
 }

@@ -242,30 +242,6 @@ impl RunView {
     }
 }
 
-/// Returns whether the attempt that just finished was the run's last. To find out, waits until
-/// Tekton either completes the run or creates the next TaskRun. For an observer, the run is over.
-pub(super) async fn is_last(view: &mut RunView) -> bool {
-    loop {
-        let name = &view.place.name;
-        let is_run_over = {
-            let runs = view.runs.borrow_and_update();
-            runs.as_ref().is_some_and(|runs| runs.get(name).is_none_or(|run| is_over(run)))
-        };
-        if is_run_over {
-            return true;
-        }
-        let goes_on = {
-            let all = view.task_runs.borrow_and_update();
-            let mut task_runs = all.iter().flat_map(BTreeMap::values);
-            task_runs.any(|task_run| view.place.contains(task_run) && !is_over(task_run))
-        };
-        if goes_on {
-            return false;
-        }
-        view.changed().await;
-    }
-}
-
 /// Returns whether a run or TaskRun has ended.
 pub(super) fn is_over(object: &Value) -> bool {
     let conditions = object["status"]["conditions"].as_array();

@@ -1,20 +1,20 @@
 //! Directories that users of a cluster send with a run. The agent stores them as claims, copies
 //! them into the Kubernetes cluster, and copies the changes back before it reports the end of the
-//! last attempt.
+//! run's observer.
 
 use std::sync::PoisonError;
 use std::time::Duration;
 
-use tenon_proto::agent::v1::{AttemptId, TaskInvocation};
+use tenon_proto::agent::v1::TaskInvocation;
 use tenon_task::backend::Sink;
 use tenon_task::cancel::Cancel;
 use tenon_task::pod::claims;
 
-use super::run::{self, RunView};
+use super::run::RunLocation;
 use super::{CLAIMS_DIR, ClusterBackend};
 
-/// The timeout for copying files back from the cluster. The attempt's final report is held back for
-/// at most this long.
+/// The timeout for copying files back from the cluster. The observer's final report is held back
+/// for at most this long.
 const COPY_BACK_TIMEOUT: Duration = Duration::from_secs(360);
 
 impl ClusterBackend {
@@ -30,33 +30,27 @@ impl ClusterBackend {
         *known.claims.lock().unwrap_or_else(PoisonError::into_inner) = places.collect();
     }
 
-    /// Copies the run's changed files back from the cluster if this was its last attempt. Must be
-    /// called before the attempt's final report is sent, because that report includes a snapshot of
-    /// the files.
+    /// Copies the changed files of an ended run back from the cluster. Must be called before the
+    /// observer's final report is sent, because that report includes a snapshot of the files.
     pub(super) async fn copy_files_back(
         &self,
-        attempt: &AttemptId,
-        mut view: RunView,
+        place: &RunLocation,
         sink: &dyn Sink,
         cancel: &Cancel,
     ) {
-        if view.place.directories.is_empty() {
+        if place.directories.is_empty() {
             return;
         }
-        let known = self.run_state(&attempt.run_id);
-        let bring = async {
-            if run::is_last(&mut view).await {
-                sink.progress("copying the changed files of the run back", 0, 1);
-                self.copy_back(&known, Some(sink)).await;
-            }
-        };
+        let known = self.run_state(&place.run);
+        sink.progress("copying the changed files of the run back", 0, 1);
+        let copy = self.copy_back(&known, Some(sink));
         tokio::select! {
-            done = tokio::time::timeout(COPY_BACK_TIMEOUT, bring) => if done.is_err() {
-                sink.note(
-                    "warning: the changed files of the run were not copied back, because the \
-                     cluster does not report whether the run has ended",
-                )
-                .await;
+            done = tokio::time::timeout(COPY_BACK_TIMEOUT, copy) => if done.is_err() {
+                let warning = format!(
+                    "warning: the changed files of the run were not copied back within {} minutes",
+                    COPY_BACK_TIMEOUT.as_secs() / 60
+                );
+                sink.note(&warning).await;
             },
             () = cancel.unwanted.cancelled() => {}
         }
@@ -65,7 +59,7 @@ impl ClusterBackend {
             return;
         }
         let error =
-            self.copy_errors.lock().unwrap_or_else(PoisonError::into_inner).remove(&attempt.run_id);
+            self.copy_errors.lock().unwrap_or_else(PoisonError::into_inner).remove(&place.run);
         if let Some(error) = error {
             sink.note(&format!("warning: {}", error.message)).await;
         }

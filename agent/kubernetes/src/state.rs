@@ -6,35 +6,26 @@
 //! `retriesStatus`. While the next attempt waits for its Pod, the object still contains the steps
 //! of the previous attempt.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tenon_entrypoint::frame::{Ended, Ending};
 use tenon_proto::agent::v1::Verdict;
 use tenon_tekton::k8s::Condition;
-use tenon_tekton::names::{child_name, restrict_length};
+use tenon_tekton::names::restrict_length;
 use tenon_tekton::v1::{
     ContainerStateTerminated, ParamValue, SidecarState, StepState, TaskRunResult,
 };
 
 use super::facts::{attempt_verdict, removal_verdict};
 use super::mirror::Objects;
-use super::run::{RunLocation, is_over, removed_run_error};
+use super::run::{RunLocation, is_over};
 
-/// The key for finding a task attempt in a run's status, plus the task's step names.
+/// Identifies an attempt of a TaskRun in the cluster, and lists its containers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct AttemptSelector {
-    /// The name of the TaskRun. `None` for runs of a generation before 16, which have no observer.
-    /// Their TaskRun is found by `task` and `row`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub task_run: Option<String>,
-    /// The name of the task in the pipeline. `None` if the run is a single TaskRun.
-    pub task: Option<String>,
-    /// The index of the attempt's parameter combination in the matrix of the task, starting at 0.
-    /// `None` without a matrix.
-    pub row: Option<u32>,
+    /// The name of the TaskRun. Only empty in the stored plan of a run that had no observer.
+    #[serde(default)]
+    pub task_run: String,
     /// The number of the attempt, starting at 1. Retries have higher numbers.
     pub attempt: u32,
     /// The names of the steps, in order.
@@ -52,7 +43,7 @@ impl AttemptSelector {
 /// The state of an attempt, derived from the Kubernetes objects.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct AttemptState {
-    /// The name of the TaskRun that the attempt belongs to.
+    /// The name of the attempt's TaskRun, or `None` if the cluster does not contain it.
     pub task_run: Option<String>,
     /// The name of the Pod that executes the attempt.
     pub pod: Option<String>,
@@ -66,10 +57,8 @@ pub(super) struct AttemptState {
     pub start_ms: Option<i64>,
     /// The time at which the attempt ended, in milliseconds since the Unix epoch.
     pub time_ms: i64,
-    /// The outcome of the attempt, or `None` if it has not finished. Once this is set, steps that
-    /// have not started never will.
-    pub end: Option<AttemptEnd>,
-    /// Tekton's verdict about the attempt, if it has finished and its run has an observer.
+    /// Tekton's verdict about the attempt, or `None` if it has not finished. Once this is set, steps
+    /// that have not started never will.
     pub verdict: Option<Verdict>,
 }
 
@@ -110,20 +99,6 @@ pub(super) struct ContainerResult {
     pub oom_killed: bool,
 }
 
-/// The way in which an attempt in the cluster ended. If its run has an observer, this is always
-/// [`AttemptEnd::Ran`], and the verdict has the details.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum AttemptEnd {
-    /// The containers have run, and their exit codes determine the outcome.
-    Ran,
-    /// The attempt was cancelled or has exceeded its timeout.
-    Cut { reason: String, message: String },
-    /// The attempt could not start, or failed for a reason that is unrelated to its containers.
-    Refused { reason: String, message: String },
-    /// The run was removed from the cluster.
-    Removed { message: String },
-}
-
 /// Merges the latest state of an attempt with the previous one, to keep information that is lost
 /// when its Pod is deleted. In that case, containers that had started are marked as cancelled.
 pub(super) fn merge_states(old: &AttemptState, mut new: AttemptState) -> AttemptState {
@@ -138,7 +113,7 @@ pub(super) fn merge_states(old: &AttemptState, mut new: AttemptState) -> Attempt
         has_begun |= container.started_ms.is_some();
         // If a step was cancelled, all following steps have ended too.
         let was_there = container.started_ms.is_some() || (is_step && has_begun);
-        if new.end.is_some() && was_there && container.result.is_none() {
+        if new.verdict.is_some() && was_there && container.result.is_none() {
             container.result = Some(cancelled_result(is_step, new.time_ms));
         }
     }
@@ -162,84 +137,17 @@ pub(super) fn find_state(
     task_runs: &Objects,
 ) -> AttemptState {
     let (Some(runs), Some(task_runs)) = (runs, task_runs) else { return AttemptState::default() };
-    let run = runs.get(&place.name);
-    if let Some(name) = &wanted.task_run {
-        let task_run = task_runs.get(name).filter(|task_run| place.contains(task_run));
-        let mut state = match task_run {
-            Some(task_run) => AttemptState {
-                verdict: attempt_verdict(task_run, wanted.index()),
-                ..task_run_state(wanted, task_run)
-            },
-            // While the run continues, Tekton creates a deleted TaskRun again.
-            None if run.is_some_and(|run| !is_over(run)) => AttemptState::default(),
-            None => {
-                let message =
-                    format!("TaskRun {}/{name} was removed from the cluster", place.namespace);
-                AttemptState { verdict: Some(removal_verdict(message)), ..AttemptState::default() }
-            }
-        };
-        state.end = state.verdict.as_ref().map(|_| AttemptEnd::Ran);
-        return state;
+    let name = &wanted.task_run;
+    match task_runs.get(name).filter(|task_run| place.contains(task_run)) {
+        Some(task_run) => task_run_state(wanted, task_run),
+        // While the run continues, Tekton creates a deleted TaskRun again.
+        None if runs.get(&place.name).is_some_and(|run| !is_over(run)) => AttemptState::default(),
+        None => {
+            let message =
+                format!("TaskRun {}/{name} was removed from the cluster", place.namespace);
+            AttemptState { verdict: Some(removal_verdict(message)), ..AttemptState::default() }
+        }
     }
-    if let Some(task_run) = find(wanted, place, run, task_runs) {
-        return task_run_state(wanted, task_run);
-    }
-    let end = match run {
-        None => Some(AttemptEnd::Removed { message: removed_run_error(place).message }),
-        Some(run) => skip_reason(wanted, run),
-    };
-    AttemptState { end, ..AttemptState::default() }
-}
-
-/// Finds the TaskRun that the engine has predicted for a run without an observer.
-fn find<'a>(
-    wanted: &AttemptSelector,
-    place: &RunLocation,
-    run: Option<&Arc<Value>>,
-    task_runs: &'a BTreeMap<String, Arc<Value>>,
-) -> Option<&'a Value> {
-    let Some(task) = &wanted.task else { return task_runs.get(&place.name).map(|it| &**it) };
-    let is_of_task =
-        |it: &&Arc<Value>| it["metadata"]["labels"]["tekton.dev/pipelineTask"] == task.as_str();
-    let mut rows = task_runs.values().filter(is_of_task).filter(|row| place.contains(row));
-    let Some(row) = wanted.row else { return rows.next().map(|it| &**it) };
-    // If a matrix has only one combination, the name of the TaskRun has no index. If the name was
-    // too long and was shortened, only the run shows which TaskRun belongs to which combination.
-    let plain = child_name(&place.name, &format!("-{task}"));
-    let indexed = child_name(&place.name, &format!("-{task}-{row}"));
-    let named = task_runs.get(&indexed).or_else(|| task_runs.get(&plain).filter(|_| row == 0));
-    let listed = || {
-        let children = run?["status"]["childReferences"].as_array()?;
-        let mut rows = children.iter().filter(|it| it["pipelineTaskName"] == task.as_str());
-        task_runs.get(rows.nth(usize::try_from(row).ok()?)?["name"].as_str()?)
-    };
-    named.or_else(listed).filter(|row| place.contains(row)).map(|it| &**it)
-}
-
-/// Returns the outcome of a task if Tekton will never create a TaskRun for it, for example because
-/// the task is skipped. Returns `None` if the TaskRun can still be created.
-fn skip_reason(wanted: &AttemptSelector, run: &Value) -> Option<AttemptEnd> {
-    let task = wanted.task.as_deref()?;
-    let list = |key: &str| run["status"][key].as_array().map_or(&[][..], Vec::as_slice);
-    if let Some(skipped) = list("skippedTasks").iter().find(|it| it["name"] == task) {
-        let why = skipped["reason"].as_str().unwrap_or_default();
-        let message = format!("Tekton has skipped the task {task}: {why}");
-        return Some(AttemptEnd::Refused { reason: "TaskSkipped".to_owned(), message });
-    }
-    // The run may already refer to a TaskRun that the local copy does not contain yet.
-    let is_made = list("childReferences").iter().any(|it| it["pipelineTaskName"] == task);
-    (is_over(run) && !is_made).then(|| {
-        let condition = condition(run["status"]["conditions"].as_array());
-        let text = |key: &str| condition[key].as_str().unwrap_or_default().to_owned();
-        let reason =
-            if condition["status"] == "True" { "TaskSkipped".to_owned() } else { text("reason") };
-        AttemptEnd::Refused { reason, message: text("message") }
-    })
-}
-
-fn condition(conditions: Option<&Vec<Value>>) -> Value {
-    let succeeded = conditions.into_iter().flatten().find(|it| it["type"] == "Succeeded");
-    succeeded.cloned().unwrap_or_default()
 }
 
 /// The fields of a TaskRun's status from which the state of an attempt is derived.
@@ -267,24 +175,23 @@ impl TaskRunStatus {
 }
 
 fn task_run_state(wanted: &AttemptSelector, task_run: &Value) -> AttemptState {
-    let name = task_run["metadata"]["name"].as_str().map(str::to_owned);
     // A status with an unknown structure is ignored.
     let mut status: TaskRunStatus =
         tenon_tekton::json::from_value(&task_run["status"]).unwrap_or_default();
     let before = std::mem::take(&mut status.retries_status);
     let index = wanted.index();
     let created = parse_time(task_run["metadata"]["creationTimestamp"].as_str());
-    let mut seen = match before.get(index) {
+    let state = match before.get(index) {
         Some(earlier) => attempt_state(wanted, earlier, None, created),
         None if before.len() == index => attempt_state(wanted, &status, before.last(), created),
-        // Tekton has made fewer attempts. After the TaskRun has ended, there will be no more.
-        None => AttemptState {
-            end: status.is_over().then(|| end(&status, &[])),
-            ..AttemptState::default()
-        },
+        // Tekton has made fewer attempts.
+        None => AttemptState::default(),
     };
-    seen.task_run = name;
-    seen
+    AttemptState {
+        task_run: Some(wanted.task_run.clone()),
+        verdict: attempt_verdict(task_run, index),
+        ..state
+    }
 }
 
 fn attempt_state(
@@ -340,7 +247,6 @@ fn attempt_state(
         container.result = container.result.filter(|_| !is_held);
         containers.push(container);
     }
-    let end = status.is_over().then(|| end(status, &containers[..steps.len()]));
     let pod = Some(status.pod_name.clone()).filter(|pod| !pod.is_empty());
     let time_ms = parse_time(status.completion_time.as_deref()).unwrap_or_default();
     let start = status.start_time.as_ref().or_else(|| before?.completion_time.as_ref());
@@ -354,7 +260,6 @@ fn attempt_state(
         waits_for,
         start_ms: parse_time(start.map(String::as_str)).or(created),
         time_ms,
-        end,
         verdict: None,
     }
 }
@@ -437,26 +342,6 @@ fn sidecar_state(state: &SidecarState) -> ContainerState {
         oom_killed: terminated.reason == "OOMKilled",
     };
     ContainerState { started_ms: started, result: Some(result) }
-}
-
-fn end(status: &TaskRunStatus, steps: &[ContainerState]) -> AttemptEnd {
-    let Some(condition) = status.succeeded().filter(|it| it.status != "True") else {
-        return AttemptEnd::Ran;
-    };
-    let (reason, message) = (condition.reason.clone(), condition.message.clone());
-    let failed = |step: &ContainerState| {
-        let result = step.result.as_ref();
-        result.is_some_and(|result| match result.ended.ending {
-            Ending::Error | Ending::TimeoutExceeded => true,
-            Ending::Completed | Ending::Continued | Ending::Skipped | Ending::Cancelled => false,
-        })
-    };
-    match reason.as_str() {
-        "TaskRunCancelled" | "TaskRunTimeout" => AttemptEnd::Cut { reason, message },
-        // The results of the steps already explain the failure.
-        _ if steps.iter().any(failed) => AttemptEnd::Ran,
-        _ => AttemptEnd::Refused { reason, message },
-    }
 }
 
 fn result_texts(results: &[TaskRunResult]) -> Vec<(String, String)> {

@@ -1,5 +1,7 @@
 //! Tests for the conversion of Tekton's objects to the state of an attempt.
 
+use std::sync::Arc;
+
 use serde_json::json;
 
 use super::*;
@@ -22,59 +24,31 @@ fn task_run(name: &str, status: &Value) -> Value {
     json!({
         "metadata": {
             "name": name, "creationTimestamp": "2026-12-20T02:59:50Z",
-            "labels": { "tekton.dev/pipelineTask": "build" },
             "ownerReferences": [{ "kind": "PipelineRun", "name": "run-01" }],
         },
         "status": status,
     })
 }
 
-fn wanted(row: Option<u32>) -> AttemptSelector {
-    let (steps, sidecars) = (vec!["s".to_owned()], vec!["db".to_owned()]);
+fn wanted() -> AttemptSelector {
     AttemptSelector {
-        task_run: None,
-        task: Some("build".to_owned()),
-        row,
+        task_run: "run-01-build".to_owned(),
         attempt: 1,
-        steps,
-        sidecars,
+        steps: vec!["s".to_owned()],
+        sidecars: vec!["db".to_owned()],
     }
 }
 
 #[test]
-fn matrix_combinations_are_matched_to_task_runs() {
-    let found = |children: Value, names: &[&str], row| {
-        let run = json!({ "status": { "childReferences": children } });
-        let rows =
-            names.iter().map(|name| ((*name).to_owned(), Arc::new(task_run(name, &json!({})))));
-        let seen = find_state(
-            &wanted(Some(row)),
-            &place(),
-            &objects([("run-01", run)]),
-            &Some(rows.collect()),
-        );
-        seen.task_run
+fn a_task_run_of_another_run_is_ignored_despite_its_name() {
+    let find_with_owner = |owner: &str| {
+        let mut task_run = task_run("run-01-build", &json!({}));
+        task_run["metadata"]["ownerReferences"][0]["name"] = owner.into();
+        let task_runs = objects([("run-01-build", task_run)]);
+        find_state(&wanted(), &place(), &objects([("run-01", json!({}))]), &task_runs)
     };
-    let name = |name: &str| Some(name.to_owned());
-    let rows = ["run-01-build-0", "run-01-build-1", "run-01-build-10"];
-    assert_eq!(found(json!([]), &rows, 0), name("run-01-build-0"));
-    assert_eq!(found(json!([]), &rows, 1), name("run-01-build-1"));
-    assert_eq!(found(json!([]), &["run-01-build"], 0), name("run-01-build"), "it has one row");
-    assert_eq!(found(json!([]), &["run-01-build-1"], 0), None, "it comes later");
-    let child = |name: &str, task: &str| json!({ "name": name, "pipelineTaskName": task });
-    let children = json!([child("x", "test"), child("b", "build"), child("a", "build")]);
-    assert_eq!(found(children.clone(), &["a", "b"], 0), name("b"));
-    assert_eq!(found(children, &["a", "b"], 1), name("a"));
-}
-
-#[test]
-fn a_task_run_of_another_run_is_ignored_despite_its_labels() {
-    let mut forged = task_run("a", &json!({}));
-    forged["metadata"]["ownerReferences"][0]["name"] = "other".into();
-    let genuine = task_run("run-01-build", &json!({}));
-    let task_runs = objects([("a", forged), ("run-01-build", genuine)]);
-    let state = find_state(&wanted(None), &place(), &objects([("run-01", json!({}))]), &task_runs);
-    assert_eq!(state.task_run.as_deref(), Some("run-01-build"));
+    assert_eq!(find_with_owner("run-01").task_run.as_deref(), Some("run-01-build"));
+    assert_eq!(find_with_owner("other"), AttemptState::default());
 }
 
 #[test]
@@ -82,7 +56,7 @@ fn results_of_a_deleted_pod_are_reported_as_cancelled() {
     let run = objects([("run-01", json!({}))]);
     let at = |status: Value| {
         let task_runs = objects([("run-01-build", task_run("run-01-build", &status))]);
-        find_state(&wanted(None), &place(), &run, &task_runs)
+        find_state(&wanted(), &place(), &run, &task_runs)
     };
     let running = json!({ "startedAt": "2026-12-20T03:00:00Z" });
     let runs = at(json!({
@@ -124,7 +98,8 @@ fn results_of_a_deleted_pod_are_reported_as_cancelled() {
     // The TaskRun was cancelled before any step started.
     let never = merge_states(&AttemptState::default(), at(cancelled("2026-12-20T02:59:50Z")));
     assert!(
-        never.end.is_some() && never.containers.iter().all(|it| *it == ContainerState::default())
+        never.verdict.is_some()
+            && never.containers.iter().all(|it| *it == ContainerState::default())
     );
 }
 
@@ -138,7 +113,7 @@ fn steps_after_a_cancelled_step_never_start() {
     let wanted = AttemptSelector {
         steps: vec!["a".to_owned(), "b".to_owned()],
         sidecars: Vec::new(),
-        ..wanted(None)
+        ..wanted()
     };
     let at = |state: &str, what: &Value, conditions: Value| {
         let status = json!({

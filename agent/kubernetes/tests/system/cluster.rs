@@ -3,19 +3,24 @@
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use serde_json::{Value, json};
 use tenon_journal::output;
 use tenon_kubernetes_backend::{ClusterBackend, ClusterOptions, checks};
 use tenon_proto::agent::v1::ended::Outcome;
+use tenon_proto::agent::v1::observed::Fact;
 use tenon_proto::agent::v1::report::What;
 use tenon_proto::agent::v1::{
-    AttemptId, DelegatedTask, Delegation, Ending, RunSpec, TaskInvocation,
+    AttemptId, DelegatedTask, Delegation, Ending, RunSpec, TaskInvocation, Verdict,
 };
 use tenon_task::backend::{Backend, BackendOptions};
 use tenon_task::cancel::Cancel;
 use tenon_task::owner::Owner;
+use tenon_task::pod::{PodDir, attempt_key};
 use tenon_tekton::pod::DIRECTORY_DRIVER;
 
+use crate::cluster_problems::wait_until;
+use crate::cluster_secrets::start_cluster;
 use crate::playback::{RESTRICTED_NAMESPACE, SimulatedCluster, SimulatedProblems};
 use crate::reports::{Reports, TIMEOUT};
 
@@ -67,37 +72,71 @@ pub fn run(name: &str, id: &str) -> RunSpec {
     }
 }
 
-/// Creates the invocation of an attempt that belongs to a recorded TaskRun.
-pub fn task(
-    run: &RunSpec,
-    task: &str,
-    row: Option<u32>,
-    attempt: u32,
-    steps: &[&str],
-) -> TaskInvocation {
+/// Creates the invocation of an attempt that follows the TaskRun with this name.
+pub fn follower(run: &RunSpec, task_run: &str, attempt: u32, steps: &[&str]) -> TaskInvocation {
     let steps: Vec<Value> = steps.iter().map(|name| json!({ "name": name })).collect();
     TaskInvocation {
         attempt: Some(AttemptId {
             run_id: run.run_id.clone(),
-            task_run: format!("{task}-{}", row.unwrap_or(9)),
+            task_run: task_run.to_owned(),
             attempt,
             placement: 1,
         }),
         pod_json: json!({ "name": "pod", "steps": steps }).to_string(),
         secrets_json: run.delegation.as_ref().unwrap().secrets_json.clone(),
         delegated: Some(DelegatedTask {
-            pipeline_task: task.to_owned(),
-            matrix_index: row,
+            task_run: task_run.to_owned(),
             ..DelegatedTask::default()
         }),
         ..TaskInvocation::default()
     }
 }
 
-/// Converts the outcome and all reports of an attempt to a short text.
+/// Like [`follower`], for a task of a run whose name and ID need no shortening.
+pub fn task(run: &RunSpec, task: &str, attempt: u32, steps: &[&str]) -> TaskInvocation {
+    follower(run, &format!("{}-{}-{task}", run.name, run.run_id), attempt, steps)
+}
+
+/// Creates the invocation of a run's observer.
+pub fn observer(run: &RunSpec) -> TaskInvocation {
+    let delegated = Some(DelegatedTask { observes_run: true, ..DelegatedTask::default() });
+    TaskInvocation { delegated, ..follower(run, "run", 1, &[]) }
+}
+
+fn reported_facts(reports: &Reports) -> Vec<Fact> {
+    let seen = reports.seen.lock().unwrap();
+    let facts = seen.iter().filter_map(|what| match what {
+        What::Observed(observed) => observed.fact.clone(),
+        _ => None,
+    });
+    facts.collect()
+}
+
+/// Returns the verdict, which must be the last fact that an attempt has reported.
+pub fn last_verdict(reports: &Reports) -> Verdict {
+    let last = reported_facts(reports).pop();
+    let Some(Fact::Verdict(verdict)) = last else { panic!("{last:?}") };
+    verdict
+}
+
+/// Waits until an observer has reported a TaskRun, and returns its name. `index` is its position in
+/// the matrix of the task.
+async fn wait_for_task_run(reports: &Reports, task: &str, index: u32) -> String {
+    let find = || {
+        reported_facts(reports).into_iter().find_map(|fact| match fact {
+            Fact::TaskRun(one) if one.pipeline_task == task && one.index == index => Some(one.name),
+            _ => None,
+        })
+    };
+    wait_until(|| find().is_some()).await;
+    find().unwrap()
+}
+
+/// Converts the verdict or other outcome of an attempt, and the reports about its steps, to a short
+/// text.
 fn summarize(outcome: &Outcome, reports: &Reports) -> String {
     let mut all = vec![match outcome {
-        Outcome::Ran(_) => "ran".to_owned(),
+        Outcome::Ran(_) => last_verdict(reports).reason,
         Outcome::Stopped(_) => "stopped".to_owned(),
         Outcome::Known(_) => "known".to_owned(),
         Outcome::Refused(refused) => format!("refused {}", refused.reason),
@@ -131,6 +170,7 @@ fn summarize(outcome: &Outcome, reports: &Reports) -> String {
                 };
                 format!("-{}{ending}{}", end.step, results.collect::<String>())
             }
+            What::Observed(_) => continue,
             other => format!("{other:?}"),
         };
         all.push(one);
@@ -138,89 +178,77 @@ fn summarize(outcome: &Outcome, reports: &Reports) -> String {
     all.join(" ")
 }
 
-/// Follows one attempt until it has ended, and returns the text from [`summarize`]. If the cluster
-/// has cancelled the attempt, this function requests the same, as the engine would do.
-pub async fn follow(backend: &ClusterBackend, task: &TaskInvocation) -> String {
-    let (reports, cancel) = (Reports::default(), Cancel::default());
-    let is_cut =
-        |what: &What| matches!(what, What::StepEnded(end) if end.ending() == Ending::Cancelled);
-    let stop = async {
-        while !reports.seen.lock().unwrap().iter().any(is_cut) {
-            reports.printed.notified().await;
-        }
-        cancel.stop.cancel();
-        std::future::pending::<()>().await;
-    };
-    let outcome = tokio::select! {
-        outcome = backend.run_task(task, &reports, &cancel) => outcome,
-        () = stop => unreachable!(),
-        () = tokio::time::sleep(TIMEOUT) => {
-            panic!("{:?} is not over: {:?}", task.attempt, reports.seen.lock().unwrap())
-        }
-    };
+/// Runs one attempt until it has ended, and returns its outcome.
+async fn run_attempt(
+    backend: &ClusterBackend,
+    task: &TaskInvocation,
+    reports: &Reports,
+) -> Outcome {
+    let cancel = Cancel::default();
+    let outcome = tokio::time::timeout(TIMEOUT, backend.run_task(task, reports, &cancel)).await;
     backend.forget(task.attempt.as_ref().unwrap()).await;
-    summarize(&outcome, &reports)
+    outcome.unwrap_or_else(|_| {
+        panic!("{:?} is not over: {:?}", task.attempt, reports.seen.lock().unwrap())
+    })
 }
 
-type Row = (&'static str, &'static str, Option<u32>, u32, &'static [&'static str], String);
+/// Runs one attempt until it has ended, and returns the text from [`summarize`].
+pub async fn follow(backend: &ClusterBackend, task: &TaskInvocation) -> String {
+    let reports = Reports::default();
+    summarize(&run_attempt(backend, task, &reports).await, &reports)
+}
+
+type Row = (&'static str, &'static str, u32, u32, &'static [&'static str], String);
 
 #[tokio::test]
 async fn recorded_runs_are_reported_correctly_despite_failures() {
-    let log = "12345";
-    let ok = |step: &str| format!("ran +{step} {log} -{step}");
+    // The columns are: run, and the reason of its verdict.
+    let runs = [
+        ("full", "Completed"),
+        ("failing", "Failed"),
+        ("cancelled", "Cancelled"),
+        ("cancelled-finally", "Cancelled"),
+        ("stopped-finally", "Cancelled"),
+        ("timed-out", "PipelineRunTimeout"),
+        ("pending", "Succeeded"),
+        ("no-such-task", "CouldntGetTask"),
+        ("no-such-pipeline", "CouldntGetPipeline"),
+        ("param-missing", "ParameterMissing"),
+        ("bad-image", "Failed"),
+        (LONG, "Succeeded"),
+        ("workspace", "Succeeded"),
+    ];
+    let ended = |reason: &str, step: &str| format!("{reason} +{step} 12345 -{step}");
+    let ok = |step: &str| ended("Succeeded", step);
+    let failed = |step: &str| ended("StepFailed", step);
+    let cancelled = ended("TaskRunCancelled", "sleep") + "cancelled1";
     // The columns are: run, task, index in the matrix, attempt, steps, and expected text.
     let table: Vec<Row> = vec![
-        ("full", "greet", None, 1, &["write"], ok("write") + " text=hello world"),
-        ("full", "flaky", None, 1, &["fail-twice"], ok("fail-twice") + "error1"),
-        ("full", "flaky", None, 2, &["fail-twice"], ok("fail-twice") + "error1"),
-        ("full", "flaky", None, 3, &["fail-twice"], ok("fail-twice")),
-        ("full", "build", Some(0), 1, &["build"], ok("build") + " name=app-linux"),
-        ("full", "build", Some(1), 1, &["build"], ok("build") + " name=app-mac"),
-        ("full", "after-greet", None, 1, &["show"], ok("show")),
-        ("full", "collect", None, 1, &["join"], ok("join") + " joined=app-linux app-mac"),
-        ("full", "report", None, 1, &["report"], ok("report")),
-        ("full", "deploy", None, 1, &["s"], "refused TaskSkipped".to_owned()),
-        ("failing", "bad", None, 1, &["one", "two"], ok("one") + "error3 -twoskipped1"),
-        ("failing", "slow", None, 1, &["s"], ok("s")),
-        ("failing", "last", None, 1, &["s"], ok("s")),
-        (
-            "cancelled",
-            "long",
-            None,
-            1,
-            &["sleep"],
-            format!("stopped +sleep {log} -sleepcancelled1"),
-        ),
-        ("cancelled", "next", None, 1, &["echo"], "refused Cancelled".to_owned()),
-        (
-            "cancelled-finally",
-            "long",
-            None,
-            1,
-            &["sleep"],
-            format!("stopped +sleep {log} -sleepcancelled1"),
-        ),
-        ("cancelled-finally", "cleanup", None, 1, &["echo"], ok("echo")),
-        ("stopped-finally", "long", None, 1, &["sleep"], ok("sleep")),
-        ("stopped-finally", "cleanup", None, 1, &["echo"], ok("echo")),
-        (
-            "timed-out",
-            "long",
-            None,
-            1,
-            &["sleep"],
-            format!("stopped +sleep {log} -sleepcancelled1"),
-        ),
-        ("timed-out", "cleanup", None, 1, &["echo"], ok("echo")),
-        ("pending", "long", None, 1, &["sleep"], ok("sleep")),
-        ("pending", "next", None, 1, &["echo"], ok("echo")),
-        ("no-such-task", "a", None, 1, &["s"], "refused CouldntGetTask".to_owned()),
-        ("no-such-pipeline", "a", None, 1, &["s"], "refused CouldntGetPipeline".to_owned()),
-        ("param-missing", "a", None, 1, &["s"], "refused ParameterMissing".to_owned()),
-        ("bad-image", "a", None, 1, &["s"], "refused TaskRunImagePullFailed".to_owned()),
-        (LONG, "the-only-task-of-this-pipeline-with-a-long-name", None, 1, &["s"], ok("s")),
-        ("workspace", "write", None, 1, &["w"], ok("w")),
-        ("workspace", "read", None, 1, &["r"], ok("r")),
+        ("full", "greet", 0, 1, &["write"], ok("write") + " text=hello world"),
+        ("full", "flaky", 0, 1, &["fail-twice"], failed("fail-twice") + "error1"),
+        ("full", "flaky", 0, 2, &["fail-twice"], failed("fail-twice") + "error1"),
+        ("full", "flaky", 0, 3, &["fail-twice"], ok("fail-twice")),
+        ("full", "build", 0, 1, &["build"], ok("build") + " name=app-linux"),
+        ("full", "build", 1, 1, &["build"], ok("build") + " name=app-mac"),
+        ("full", "after-greet", 0, 1, &["show"], ok("show")),
+        ("full", "collect", 0, 1, &["join"], ok("join") + " joined=app-linux app-mac"),
+        ("full", "report", 0, 1, &["report"], ok("report")),
+        ("failing", "bad", 0, 1, &["one", "two"], failed("one") + "error3 -twoskipped1"),
+        ("failing", "slow", 0, 1, &["s"], ok("s")),
+        ("failing", "last", 0, 1, &["s"], ok("s")),
+        ("cancelled", "long", 0, 1, &["sleep"], cancelled.clone()),
+        ("cancelled-finally", "long", 0, 1, &["sleep"], cancelled.clone()),
+        ("cancelled-finally", "cleanup", 0, 1, &["echo"], ok("echo")),
+        ("stopped-finally", "long", 0, 1, &["sleep"], ok("sleep")),
+        ("stopped-finally", "cleanup", 0, 1, &["echo"], ok("echo")),
+        ("timed-out", "long", 0, 1, &["sleep"], cancelled.clone()),
+        ("timed-out", "cleanup", 0, 1, &["echo"], ok("echo")),
+        ("pending", "long", 0, 1, &["sleep"], ok("sleep")),
+        ("pending", "next", 0, 1, &["echo"], ok("echo")),
+        ("bad-image", "a", 0, 1, &["s"], "TaskRunImagePullFailed".to_owned()),
+        (LONG, "the-only-task-of-this-pipeline-with-a-long-name", 0, 1, &["s"], ok("s")),
+        ("workspace", "write", 0, 1, &["w"], ok("w")),
+        ("workspace", "read", 0, 1, &["r"], ok("r")),
     ];
     for problems in [
         SimulatedProblems::default(),
@@ -229,21 +257,26 @@ async fn recorded_runs_are_reported_correctly_despite_failures() {
         let played = SimulatedCluster::start(problems, Duration::from_millis(20), false).await;
         let home = tempfile::tempdir().unwrap();
         let backend = backend(&played, &home, owner()).await;
-        let mut runs: Vec<&str> = table.iter().map(|row| row.0).collect();
-        runs.dedup();
-        for name in &runs {
-            backend.prepare(&run(name, &format!("01{name}"))).await.unwrap();
-        }
         let is_rough = problems.log.is_some();
         // If a Pod is deleted, the unread part of its log is lost.
-        let rows = table.iter().filter(|row| !is_rough || !row.5.starts_with("stopped"));
-        let all = rows.map(|(name, of, row, attempt, steps, expected)| {
-            let (backend, spec) = (&backend, run(name, &format!("01{name}")));
-            async move {
-                let told = follow(backend, &task(&spec, of, *row, *attempt, steps)).await;
-                (told != *expected).then(|| format!("{name} {of} {row:?} {attempt}: {told}"))
-            }
-        });
+        let rows = table.iter().filter(|row| !is_rough || row.5 != cancelled);
+        // Like the coordinator, this follows each TaskRun after the observer has reported it.
+        let check_run = async |(name, verdict): (&str, &str)| {
+            let (spec, reports) = (run(name, &format!("01{name}")), Reports::default());
+            backend.prepare(&spec).await.unwrap();
+            let check_row = async |(_, task, index, attempt, steps, expected): &Row| {
+                let task_run = wait_for_task_run(&reports, task, *index).await;
+                let actual = follow(&backend, &follower(&spec, &task_run, *attempt, steps)).await;
+                (actual != *expected).then(|| format!("{name} {task} {index} {attempt}: {actual}"))
+            };
+            let followers = join_all(rows.clone().filter(|row| row.0 == name).map(check_row));
+            let observer = observer(&spec);
+            let (outcome, mut wrong) =
+                tokio::join!(run_attempt(&backend, &observer, &reports), followers);
+            let actual = summarize(&outcome, &reports);
+            wrong.push((actual != verdict).then(|| format!("{name}: {actual}")));
+            wrong
+        };
         let outage = async {
             if is_rough {
                 tokio::time::sleep(Duration::from_millis(500)).await;
@@ -252,11 +285,11 @@ async fn recorded_runs_are_reported_correctly_despite_failures() {
                 played.set_unavailable(false);
             }
         };
-        let (all, ()) = tokio::join!(futures_util::future::join_all(all), outage);
-        let wrong: Vec<String> = all.into_iter().flatten().collect();
+        let (all, ()) = tokio::join!(join_all(runs.map(check_run)), outage);
+        let wrong: Vec<String> = all.into_iter().flatten().flatten().collect();
         assert!(wrong.is_empty(), "{problems:?}:\n{}", wrong.join("\n"));
         assert_eq!(played.object_names("secrets"), ["login"], "all share it");
-        for name in &runs {
+        for (name, _) in runs {
             backend.cleanup(&format!("01{name}"), false).await.unwrap();
         }
         for plural in ["pipelineruns", "taskruns", "secrets", "configmaps"] {
@@ -267,26 +300,37 @@ async fn recorded_runs_are_reported_correctly_despite_failures() {
 
 const LONG: &str = "a-very-long-pipelinerun-name-that-goes-on-and-on-until-63-chars";
 
-#[tokio::test]
-async fn restarted_agent_continues_an_attempt() {
-    let played =
-        SimulatedCluster::start(SimulatedProblems::default(), Duration::from_millis(50), false)
-            .await;
-    let home = tempfile::tempdir().unwrap();
-    let (first, spec) = (backend(&played, &home, owner()).await, run("stopped-finally", "01left"));
-    let task = task(&spec, "long", None, 1, &["sleep"]);
-    first.prepare(&spec).await.unwrap();
-    let (reports, cancel) = (Reports::default(), Cancel::default());
+/// Starts an agent, and stops it after the attempt has reported its first output. Each test needs its
+/// own `run_id`, because all agents keep the plans of their attempts in the same memory file system.
+async fn interrupt_attempt(
+    played: &SimulatedCluster,
+    home: &tempfile::TempDir,
+    run_id: &str,
+    reports: &Reports,
+) -> TaskInvocation {
+    let (backend, spec) = (backend(played, home, owner()).await, run("stopped-finally", run_id));
+    let (task, cancel) = (task(&spec, "long", 1, &["sleep"]), Cancel::default());
+    backend.prepare(&spec).await.unwrap();
     let printed = async {
         while reports.log().is_empty() {
             reports.printed.notified().await;
         }
     };
     tokio::select! {
-        outcome = first.run_task(&task, &reports, &cancel) => panic!("{outcome:?}"),
+        outcome = backend.run_task(&task, reports, &cancel) => panic!("{outcome:?}"),
         () = printed => {}
     }
-    drop(first);
+    task
+}
+
+#[tokio::test]
+async fn restarted_agent_continues_an_attempt() {
+    let played =
+        SimulatedCluster::start(SimulatedProblems::default(), Duration::from_millis(50), false)
+            .await;
+    let home = tempfile::tempdir().unwrap();
+    let (reports, cancel) = (Reports::default(), Cancel::default());
+    let task = interrupt_attempt(&played, &home, "01left", &reports).await;
     let next = backend(&played, &home, owner()).await;
     let left = next.recovered_work().await.unwrap();
     assert_eq!(
@@ -296,7 +340,7 @@ async fn restarted_agent_continues_an_attempt() {
     let marks = reports.marks.lock().unwrap().clone();
     let adopted = next.adopt(&left.attempts[0], &marks, &reports, &cancel);
     let outcome = tokio::time::timeout(TIMEOUT, adopted).await.unwrap();
-    assert_eq!(summarize(&outcome, &reports), "ran +sleep 12345 -sleep");
+    assert_eq!(summarize(&outcome, &reports), "Succeeded +sleep 12345 -sleep");
     drop(next);
     // The next incarnation of the agent removes what this one has left.
     let other = Owner::Agent { incarnation: "next".to_owned(), data_dir: "cluster".to_owned() };
@@ -305,6 +349,42 @@ async fn restarted_agent_continues_an_attempt() {
     for plural in ["pipelineruns", "taskruns", "secrets", "configmaps"] {
         assert_eq!(played.object_names(plural), Vec::<String>::new(), "{plural} are left");
     }
+}
+
+#[tokio::test]
+async fn a_stored_attempt_without_a_task_run_ends_and_its_run_is_removed() {
+    let played =
+        SimulatedCluster::start(SimulatedProblems::default(), Duration::from_millis(50), false)
+            .await;
+    let home = tempfile::tempdir().unwrap();
+    let (reports, cancel) = (Reports::default(), Cancel::default());
+    let attempt = interrupt_attempt(&played, &home, "01old", &reports).await.attempt.unwrap();
+    let dir = PodDir::of(&home.path().canonicalize().unwrap(), &attempt_key(&attempt)).unwrap();
+    let mut plan: Value = dir.saved().unwrap();
+    plan["wanted"] =
+        json!({ "task": "long", "row": null, "attempt": 1, "steps": ["sleep"], "sidecars": [] });
+    dir.save(&plan).unwrap();
+
+    let upgraded = backend(&played, &home, owner()).await;
+    let outcome = upgraded.adopt(&attempt, &Default::default(), &reports, &cancel).await;
+
+    upgraded.forget(&attempt).await;
+    let Outcome::Infra(infra) = outcome else { panic!("{outcome:?}") };
+    assert!(infra.message.contains("an older release"), "{infra:?}");
+    upgraded.cleanup(&attempt.run_id, false).await.unwrap();
+    assert_eq!(played.object_names("pipelineruns"), Vec::<String>::new());
+}
+
+#[tokio::test]
+async fn an_attempt_without_a_task_run_is_refused_and_creates_no_run() {
+    let (played, home) = (start_cluster().await, tempfile::tempdir().unwrap());
+    let (backend, spec) = (backend(&played, &home, owner()).await, run("failing", "01none"));
+    backend.prepare(&spec).await.unwrap();
+    let delegated = Some(DelegatedTask::default());
+    let task = TaskInvocation { delegated, ..task(&spec, "slow", 1, &["s"]) };
+
+    assert_eq!(follow(&backend, &task).await, "refused PodCreationFailed");
+    assert_eq!(played.changes(), Vec::<String>::new());
 }
 
 #[tokio::test]
@@ -321,9 +401,9 @@ async fn renewed_credentials_are_used_during_a_run() {
         assert!(trouble.contains("rejects the credentials"), "{trouble}");
         played.renew_credentials().await;
     };
-    let task = task(&spec, "slow", None, 1, &["s"]);
+    let task = task(&spec, "slow", 1, &["s"]);
     let (told, ()) = tokio::join!(follow(&backend, &task), log_in);
-    assert_eq!(told, "ran +s 12345 -s");
+    assert_eq!(told, "Succeeded +s 12345 -s");
     backend.health().changes().wait_for(String::is_empty).await.unwrap();
 }
 
@@ -339,11 +419,11 @@ async fn runs_and_attempts_can_be_cancelled() {
     // The run does not exist yet.
     backend.set_run_status("01wish", "CancelledRunFinally");
     backend.set_run_status("01unknown", "Cancelled");
-    let long = follow(&backend, &task(&spec, "long", None, 1, &["sleep"])).await;
-    assert_eq!(long, "stopped +sleep 12345 -sleepcancelled1");
+    let long = follow(&backend, &task(&spec, "long", 1, &["sleep"])).await;
+    assert_eq!(long, "TaskRunCancelled +sleep 12345 -sleepcancelled1");
     assert_eq!(
-        follow(&backend, &task(&spec, "cleanup", None, 1, &["echo"])).await,
-        "ran +echo 12345 -echo"
+        follow(&backend, &task(&spec, "cleanup", 1, &["echo"])).await,
+        "Succeeded +echo 12345 -echo"
     );
     let wished = r#"PATCH web/pipelineruns/cancelled-finally-01wish {"spec":{"status":"CancelledRunFinally"}}"#;
     assert_eq!(played.changes().iter().filter(|change| *change == wished).count(), 1);
@@ -351,7 +431,7 @@ async fn runs_and_attempts_can_be_cancelled() {
     let spec = run("stopped-finally", "01kill");
     backend.prepare(&spec).await.unwrap();
     let (reports, cancel) = (Reports::default(), Cancel::default());
-    let task = task(&spec, "long", None, 1, &["sleep"]);
+    let task = task(&spec, "long", 1, &["sleep"]);
     let told =
         r#"PATCH web/taskruns/stopped-finally-01kill-long {"spec":{"status":"TaskRunCancelled"}}"#;
     let kill = async {
@@ -379,7 +459,7 @@ async fn removed_run_is_not_created_again() {
             .await;
     let homes = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
     let spec = run("cancelled", "01gone");
-    let task = task(&spec, "next", None, 1, &["echo"]);
+    let task = observer(&spec);
     let one = backend(&played, &homes[0], owner()).await;
     one.prepare(&spec).await.unwrap();
     let removed = async {
@@ -410,8 +490,7 @@ async fn directories_are_copied_without_privileges_to_a_restricted_namespace() {
     object["spec"]["workspaces"] = json!([{ "name": "source", "csi": csi }]);
     delegation.run_json = object.to_string();
     backend.prepare(&spec).await.unwrap();
-    let (task, reports, cancel) =
-        (task(&spec, "slow", None, 1, &["s"]), Reports::default(), Cancel::default());
+    let (task, reports, cancel) = (observer(&spec), Reports::default(), Cancel::default());
     let is_created = async {
         while played.object_names("pipelineruns").is_empty() {
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -443,10 +522,9 @@ async fn rejected_runs_have_a_reason() {
     let backend = backend(&played, &home, owner()).await;
     let refused = async |spec: &RunSpec| {
         backend.prepare(spec).await.unwrap();
-        let task = task(spec, "a", None, 1, &["s"]);
-        let outcome = backend.run_task(&task, &Reports::default(), &Cancel::default()).await;
-        backend.forget(task.attempt.as_ref().unwrap()).await;
-        match outcome {
+        let reports = Reports::default();
+        match run_attempt(&backend, &observer(spec), &reports).await {
+            Outcome::Ran(_) => last_verdict(&reports).message,
             Outcome::Refused(refused) => refused.message,
             Outcome::Infra(infra) => infra.message,
             other => panic!("{other:?}"),

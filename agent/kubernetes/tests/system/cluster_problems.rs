@@ -10,7 +10,7 @@ use tenon_task::backend::{Backend, BackendOptions};
 use tenon_task::cancel::Cancel;
 use tenon_task::owner::Owner;
 
-use crate::cluster::{backend, follow, owner, run, task};
+use crate::cluster::{backend, follow, last_verdict, observer, owner, run, task};
 use crate::cluster_secrets::start_cluster;
 use crate::playback::SimulatedCluster;
 use crate::reports::{Reports, TIMEOUT};
@@ -52,7 +52,7 @@ async fn the_reason_why_a_pod_does_not_start_is_reported() {
         "message": "1 Insufficient cpu",
     });
     insert_pod(&played, &json!({ "conditions": [unscheduled] }));
-    let (task, reports) = (task(&spec, "a", None, 1, &["s"]), Reports::default());
+    let (task, reports) = (task(&spec, "a", 1, &["s"]), Reports::default());
     let lacks_secret = async {
         let warning = "warning: the Pod cannot start: 1 Insufficient cpu".to_owned();
         wait_until(|| reports.said.lock().unwrap().contains(&warning)).await;
@@ -66,8 +66,8 @@ async fn the_reason_why_a_pod_does_not_start_is_reported() {
     let (outcome, ()) = tokio::join!(backend.run_task(&task, &reports, &cancel), lacks_secret);
 
     backend.forget(task.attempt.as_ref().unwrap()).await;
-    let Outcome::Refused(refused) = outcome else { panic!("{outcome:?}") };
-    assert_eq!(refused.message, "config error: secret \"nope\" not found");
+    assert!(matches!(outcome, Outcome::Ran(_)), "{outcome:?}");
+    assert_eq!(last_verdict(&reports).message, "config error: secret \"nope\" not found");
 }
 
 #[tokio::test]
@@ -79,7 +79,7 @@ async fn a_run_that_cannot_be_removed_does_not_block_the_removal_of_others() {
     runs.extend(["01a", "01b", "01c", "01d"].map(|id| run("no-such-task", id)));
     for spec in &runs {
         killed.prepare(spec).await.unwrap();
-        follow(&killed, &task(spec, "a", None, 1, &["s"])).await;
+        follow(&killed, &observer(spec)).await;
     }
     drop(killed);
     // The permissions for the run that is removed first have been revoked since.
@@ -108,7 +108,7 @@ async fn deleting_a_kept_run_deletes_its_other_objects() {
     let backend = ClusterBackend::connect(options, cluster).await.unwrap();
     let spec = run("no-such-task", "01kept");
     backend.prepare(&spec).await.unwrap();
-    follow(&backend, &task(&spec, "a", None, 1, &["s"])).await;
+    follow(&backend, &observer(&spec)).await;
     backend.cleanup("01kept", false).await.unwrap();
 
     assert!(played.remove("pipelineruns", "web", "no-such-task-01kept"));

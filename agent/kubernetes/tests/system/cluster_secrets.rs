@@ -6,11 +6,11 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 use tenon_kubernetes_backend::ClusterBackend;
-use tenon_proto::agent::v1::{DelegatedTask, RunSpec, TaskInvocation};
+use tenon_proto::agent::v1::RunSpec;
 use tenon_task::backend::Backend;
 use tenon_task::cancel::Cancel;
 
-use crate::cluster::{backend, follow, owner, run, task};
+use crate::cluster::{backend, follow, observer, owner, run, task};
 use crate::playback::{LINES, SimulatedCluster, SimulatedProblems};
 use crate::reports::{Reports, TIMEOUT};
 
@@ -30,7 +30,7 @@ fn run_with_login(id: &str, password: Option<&str>) -> RunSpec {
 /// Creates a run in the cluster, and returns the name of the Secret that it mounts there.
 async fn create(played: &SimulatedCluster, backend: &ClusterBackend, spec: &RunSpec) -> String {
     backend.prepare(spec).await.unwrap();
-    let task = task(spec, "a", None, 1, &["s"]);
+    let task = observer(spec);
     let outcome = backend.run_task(&task, &Reports::default(), &Cancel::default()).await;
     backend.forget(task.attempt.as_ref().unwrap()).await;
     let run = played.object("pipelineruns", &format!("{}-{}", spec.name, spec.run_id));
@@ -131,18 +131,18 @@ async fn secrets_of_the_cluster_are_masked_in_the_output_and_results_of_all_task
     backend.prepare(&spec).await.unwrap();
 
     // `follow` requires that each line is masked.
-    let reported = follow(&backend, &task(&spec, "greet", None, 1, &["write"])).await;
+    let reported = follow(&backend, &task(&spec, "greet", 1, &["write"])).await;
 
-    assert_eq!(reported, "ran +write 12345 -write text=***");
+    assert_eq!(reported, "Succeeded +write 12345 -write text=***");
 }
 
 #[tokio::test]
 async fn without_the_permission_to_read_accounts_the_submitted_ones_count() {
     let (played, home) = (start_cluster().await, tempfile::tempdir().unwrap());
-    let spec = RunSpec { namespace: "strict".to_owned(), ..run("no-such-task", "01strict") };
+    let spec = RunSpec { namespace: "strict".to_owned(), ..run("failing", "01strict") };
     let (backend, reports) = (backend(&played, &home, owner()).await, Reports::default());
     backend.prepare(&spec).await.unwrap();
-    let task = task(&spec, "a", None, 1, &["s"]);
+    let task = task(&spec, "slow", 1, &["s"]);
     backend.run_task(&task, &reports, &Cancel::default()).await;
     backend.forget(task.attempt.as_ref().unwrap()).await;
 
@@ -170,15 +170,14 @@ async fn secrets_that_only_the_real_pod_names_are_masked() {
     backend.prepare(&spec).await.unwrap();
 
     // `follow` requires that each line is masked.
-    let reported = follow(&backend, &task(&spec, "greet", None, 1, &["write"])).await;
-    assert_eq!(reported, "ran +write 12345 -write text=***");
+    let reported = follow(&backend, &task(&spec, "greet", 1, &["write"])).await;
+    assert_eq!(reported, "Succeeded +write 12345 -write text=***");
 
     // The observer of another agent masks the result in the params of later tasks.
     let other_home = tempfile::tempdir().unwrap();
     let other = crate::cluster::backend(&played, &other_home, owner()).await;
     other.prepare(&spec).await.unwrap();
-    let delegated = Some(DelegatedTask { observes_run: true, ..DelegatedTask::default() });
-    let observer = TaskInvocation { delegated, ..task(&spec, "run", None, 1, &[]) };
+    let observer = observer(&spec);
     let (reports, cancel) = (Reports::default(), Cancel::default());
     tokio::time::timeout(TIMEOUT, other.run_task(&observer, &reports, &cancel)).await.unwrap();
     let reported = format!("{:?}", reports.seen.lock().unwrap());
@@ -199,7 +198,7 @@ async fn a_value_stays_masked_after_its_secret_and_the_agent_have_changed() {
     let homes = [(); 3].map(|()| tempfile::tempdir().unwrap());
     let read = async |agent: &ClusterBackend, name: &str, step: &str| {
         agent.prepare(&spec).await.unwrap();
-        let (task, reports) = (task(&spec, name, None, 1, &[step]), Reports::default());
+        let (task, reports) = (task(&spec, name, 1, &[step]), Reports::default());
         agent.run_task(&task, &reports, &Cancel::default()).await;
         agent.forget(task.attempt.as_ref().unwrap()).await;
         assert_eq!(reports.log().matches("not ***").count(), LINES, "{}", reports.log());

@@ -10,11 +10,11 @@ use tenon_kubernetes_backend::ClusterBackend;
 use tenon_proto::agent::v1::ended::Outcome;
 use tenon_proto::agent::v1::observed::Fact;
 use tenon_proto::agent::v1::report::What;
-use tenon_proto::agent::v1::{DelegatedTask, RunSpec, TaskInvocation};
+use tenon_proto::agent::v1::{RunSpec, TaskInvocation};
 use tenon_task::backend::Backend;
 use tenon_task::cancel::Cancel;
 
-use crate::cluster::{backend, owner, run, task};
+use crate::cluster::{backend, observer, owner, run, task};
 use crate::cluster_secrets::{edit_run, start_cluster};
 use crate::playback::{SimulatedCluster, SimulatedProblems};
 use crate::reports::{Reports, TIMEOUT};
@@ -40,22 +40,18 @@ async fn facts(backend: &ClusterBackend, task: TaskInvocation) -> Vec<String> {
 
 async fn observe(backend: &ClusterBackend, spec: &RunSpec) -> Vec<String> {
     backend.prepare(spec).await.unwrap();
-    let delegated = Some(DelegatedTask { observes_run: true, ..DelegatedTask::default() });
-    facts(backend, TaskInvocation { delegated, ..task(spec, "run", None, 1, &[]) }).await
+    facts(backend, observer(spec)).await
 }
 
 async fn follow(backend: &ClusterBackend, spec: &RunSpec, name: &str, attempt: u32) -> String {
-    let task_run = format!("{}-{}-{name}", spec.name, spec.run_id);
-    let delegated = Some(DelegatedTask { task_run, ..DelegatedTask::default() });
-    let task = TaskInvocation { delegated, ..task(spec, name, None, attempt, &[]) };
-    facts(backend, task).await.join(", ")
+    facts(backend, task(spec, name, attempt, &[])).await.join(", ")
 }
 
 #[tokio::test]
 async fn a_late_agent_reports_the_same_decisions_as_one_that_has_watched() {
     let problems = SimulatedProblems { watch: Some(3), ..SimulatedProblems::default() };
     let played = SimulatedCluster::start(problems, Duration::from_millis(5), false).await;
-    let spec = run("full", "01full");
+    let spec = run("full", "01twice");
     let homes = [(); 2].map(|()| tempfile::tempdir().unwrap());
     for home in &homes {
         let backend = backend(&played, home, owner()).await;
@@ -112,17 +108,14 @@ async fn secrets_of_the_cluster_are_masked_in_the_results_of_verdicts() {
     let (played, home) = (start_cluster().await, tempfile::tempdir().unwrap());
     let data = json!({ "key": STANDARD.encode("hello world") });
     played.insert("secrets", "web", json!({ "metadata": { "name": "greeting" }, "data": data }));
-    let mut spec = run("full", "01masked");
+    let mut spec = run("full", "01results");
     edit_run(&mut spec, |run| {
         run["spec"]["workspaces"] =
             json!([{ "name": "w", "secret": { "secretName": "greeting" } }]);
     });
     let backend = backend(&played, &home, owner()).await;
     backend.prepare(&spec).await.unwrap();
-    let observer = DelegatedTask { observes_run: true, ..DelegatedTask::default() };
-    let task_run = "full-01masked-greet".to_owned();
-    for delegated in [observer, DelegatedTask { task_run, ..DelegatedTask::default() }] {
-        let task = TaskInvocation { delegated: Some(delegated), ..task(&spec, "a", None, 1, &[]) };
+    for task in [observer(&spec), task(&spec, "greet", 1, &[])] {
         let (reports, cancel) = (Reports::default(), Cancel::default());
         tokio::time::timeout(TIMEOUT, backend.run_task(&task, &reports, &cancel)).await.unwrap();
         backend.forget(task.attempt.as_ref().unwrap()).await;
@@ -145,9 +138,7 @@ async fn without_the_permission_to_list_all_attempts_fail_and_name_it() {
     let spec = RunSpec { namespace: "no-list".to_owned(), ..run("param-missing", "01blind") };
     let backend = backend(&played, &home, owner()).await;
     backend.prepare(&spec).await.unwrap();
-    for observes_run in [true, false] {
-        let delegated = Some(DelegatedTask { observes_run, ..DelegatedTask::default() });
-        let task = TaskInvocation { delegated, ..task(&spec, "a", None, 1, &[]) };
+    for task in [observer(&spec), task(&spec, "a", 1, &[])] {
         let (reports, cancel) = (Reports::default(), Cancel::default());
         let ended = tokio::time::timeout(TIMEOUT, backend.run_task(&task, &reports, &cancel)).await;
         backend.forget(task.attempt.as_ref().unwrap()).await;

@@ -4,15 +4,13 @@ use std::path::Path;
 
 use serde_json::json;
 use tenon_proto::agent::v1::ended::Outcome;
-use tenon_proto::agent::v1::observed::Fact;
-use tenon_proto::agent::v1::report::What;
-use tenon_proto::agent::v1::{DelegatedTask, LogCursor, RunSpec, TaskInvocation, Verdict};
+use tenon_proto::agent::v1::{LogCursor, RunSpec, TaskInvocation, Verdict};
 use tenon_task::backend::Backend;
 use tenon_task::cancel::Cancel;
 use tenon_task::owner::Owner;
 use tenon_tekton::pod::DIRECTORY_DRIVER;
 
-use crate::cluster::{backend, owner, run, task};
+use crate::cluster::{backend, follower, last_verdict, observer, owner, run};
 use crate::cluster_problems::wait_until;
 use crate::cluster_secrets::{edit_run, start_cluster};
 use crate::playback::{FULL_NAMESPACE, SimulatedCluster, snapshot};
@@ -22,27 +20,9 @@ fn insert_snapshot(played: &SimulatedCluster, situation: &str) {
     snapshot(situation).for_each(|(plural, object)| played.insert(&plural, "web", object));
 }
 
-fn observer(spec: &RunSpec) -> TaskInvocation {
-    let delegated = Some(DelegatedTask { observes_run: true, ..DelegatedTask::default() });
-    TaskInvocation { delegated, ..task(spec, "run", None, 1, &[]) }
-}
-
-fn follower(spec: &RunSpec, task_run: &str, step: &str) -> TaskInvocation {
-    let task_run = task_run.to_owned();
-    let delegated = Some(DelegatedTask { task_run, ..DelegatedTask::default() });
-    TaskInvocation { delegated, ..task(spec, "a", None, 1, &[step]) }
-}
-
 fn has_warning(reports: &Reports, words: &str) -> bool {
     let notes = reports.said.lock().unwrap();
     notes.iter().any(|note| note.starts_with("warning: ") && note.contains(words))
-}
-
-fn last_verdict(reports: &Reports) -> Verdict {
-    let last = reports.seen.lock().unwrap().pop();
-    let Some(What::Observed(observed)) = last else { panic!("{last:?}") };
-    let Some(Fact::Verdict(verdict)) = observed.fact else { panic!("{observed:?}") };
-    verdict
 }
 
 /// Runs an attempt in a recorded situation until it has warned with these words.
@@ -67,13 +47,13 @@ async fn a_quota_a_missing_secret_and_a_stopped_controller_are_named() {
         expect_warning(
             "quota",
             &quota,
-            follower(&quota, "one-p9csskb51a-a", "s"),
+            follower(&quota, "one-p9csskb51a-a", 1, &["s"]),
             "exceeded quota: q"
         ),
         expect_warning(
             "missing-secret-volume",
             &volume,
-            follower(&volume, "no-volume-r5jtkgjz91-a", "s"),
+            follower(&volume, "no-volume-r5jtkgjz91-a", 1, &["s"]),
             "the Secret web/ssh-key, which does not exist",
         ),
         expect_warning(
@@ -136,7 +116,7 @@ async fn a_late_agent_continues_a_step_with_a_shortened_name_at_the_times_of_tek
     let (played, home) = (start_cluster().await, tempfile::tempdir().unwrap());
     insert_snapshot(&played, "long-step-name");
     let spec = run("nightly-build-and-release-of-the-payment-service-mai", "4mkd2z20jh");
-    let mut task = follower(&spec, &played.object_names("taskruns")[0], STEP);
+    let mut task = follower(&spec, &played.object_names("taskruns")[0], 1, &[STEP]);
     let cursor = LogCursor { lines: 4, first_ms: Some(start), last_ms: start };
     task.delegated.as_mut().unwrap().log_cursors.insert(format!("step-{STEP}"), cursor);
     let backend = backend(&played, &home, owner()).await;
