@@ -12,5 +12,4 @@ pub const INVALID_SERVER: &str = "invalid/server"; // The address of the coordin
 pub const UNAVAILABLE_CLUSTER: &str = "unavailable/cluster"; // The cluster did not respond before the client's deadline.
 pub const UNAVAILABLE_PROXY: &str = "unavailable/proxy"; // The proxy is unreachable, or cannot reach the coordinator.
 pub const UNAVAILABLE_SERVER_CERTIFICATE: &str = "unavailable/server-certificate"; // The client cannot verify that the server belongs to the cluster.
-pub const UNSUPPORTED_EVENT_FILTER: &str = "unsupported/event-filter"; // The coordinator is too old for a filter or option of the event stream.
 pub const UNSUPPORTED_GRPC: &str = "unsupported/grpc"; // A reverse proxy in front of the cluster does not pass gRPC.

@@ -4,18 +4,14 @@
 //! another coordinator, starts after this number. Therefore, no event is lost, and none is returned
 //! twice.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tenon_proto::control::v1::events_client::EventsClient;
-use tenon_proto::control::v1::{
-    self as control, EventBatch, GetRunRequest, Run, SINCE_HEADER, SubscribeRequest,
-};
+use tenon_proto::control::v1::{EventBatch, GetRunRequest, Run, SINCE_HEADER, SubscribeRequest};
 use tokio::time::{Instant, timeout};
 use tonic::Streaming;
 
 use crate::client::{Client, Node};
-use crate::codes;
 use crate::connect::MAX_MESSAGE;
 use crate::error::{Error, Result};
 
@@ -35,8 +31,6 @@ pub struct Events {
     /// The time at which the coordinators stopped responding, or `None` if the last attempt
     /// succeeded.
     failing_since: Option<Instant>,
-    /// The URLs of the coordinators that are too old for the request.
-    outdated: BTreeSet<String>,
     ended: bool,
 }
 
@@ -58,7 +52,6 @@ impl Client {
             request,
             subscription: None,
             failing_since: None,
-            outdated: BTreeSet::new(),
             ended: false,
         }
     }
@@ -166,15 +159,11 @@ impl Events {
             Ok(Ok(answer)) => {
                 let start = answer.metadata().get(SINCE_HEADER);
                 let start = start.and_then(|start| start.to_str().ok()?.parse().ok());
-                if let (None, Some(option)) = (start, find_recent_option(&self.request)) {
-                    self.outdated_error(&node.url, option)
-                } else {
-                    // A later connection must continue here, and not at its own "now".
-                    self.request.since = start.unwrap_or(self.request.since);
-                    self.request.since_now = false;
-                    let stream = answer.into_inner();
-                    return Ok(Subscription { node, stream, since: Instant::now() });
-                }
+                // A later connection must continue here, and not at its own "now".
+                self.request.since = start.unwrap_or(self.request.since);
+                self.request.since_now = false;
+                let stream = answer.into_inner();
+                return Ok(Subscription { node, stream, since: Instant::now() });
             }
             Ok(Err(status)) => Error::of_status(&node.url, &status),
             Err(_) => Error::Unreachable {
@@ -187,35 +176,6 @@ impl Events {
         }
         Err(error)
     }
-
-    /// Creates the error for a coordinator that would ignore an option. The error is transient
-    /// while the client has other coordinators to try.
-    fn outdated_error(&mut self, url: &str, option: &str) -> Error {
-        let is_new = self.outdated.insert(url.to_owned());
-        if is_new && self.outdated.len() < self.client.nodes().len() {
-            let message = format!("it is too old to select events by {option}");
-            return Error::Unreachable { url: url.to_owned(), message };
-        }
-        Error::Refused(Box::new(control::Error {
-            code: codes::UNSUPPORTED_EVENT_FILTER.to_owned(),
-            message: format!("the coordinator {url} is too old to select events by {option}"),
-            hint: "upgrade the coordinators, or omit this option".to_owned(),
-            ..control::Error::default()
-        }))
-    }
-}
-
-/// Returns an option of the request that only coordinators which send [`SINCE_HEADER`] support.
-fn find_recent_option(request: &SubscribeRequest) -> Option<&'static str> {
-    let options = [
-        ("pipeline", !request.pipelines.is_empty()),
-        ("repository", !request.repositories.is_empty()),
-        ("label", !request.labels.is_empty()),
-        ("status", !request.statuses.is_empty()),
-        ("limit", request.limit.is_some()),
-        ("since=now", request.since_now),
-    ];
-    options.into_iter().find_map(|(name, is_used)| is_used.then_some(name))
 }
 
 /// Extracts the sequence number from an event's JSON line. Only the keys `kind` and `time` may

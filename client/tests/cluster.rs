@@ -342,19 +342,6 @@ async fn every_event_comes_once_and_in_order_whatever_happens_to_streams() {
 }
 
 #[tokio::test]
-async fn a_filter_that_the_coordinators_would_ignore_is_an_error() {
-    let mut servers = JoinSet::new();
-    // Like the coordinators of earlier releases, these servers do not confirm their start.
-    let cluster = cluster(3, 1, &mut servers).await;
-    let client = Client::new(&urls(&cluster), quick(BOUND)).unwrap();
-    let request = SubscribeRequest { labels: vec!["team".to_owned()], ..Default::default() };
-    let error = client.events(request).next().await.unwrap_err();
-    assert_eq!(error.code(), "unsupported/event-filter");
-    assert!(error.to_string().ends_with("too old to select events by label"), "{error}");
-    assert_eq!(cluster.lock().unwrap().asked, 3);
-}
-
-#[tokio::test]
 async fn refusals_come_at_once_and_as_they_were_said() {
     let mut servers = JoinSet::new();
     let cluster = cluster(2, 1, &mut servers).await;
