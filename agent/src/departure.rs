@@ -92,15 +92,6 @@ pub(crate) async fn prepare_exit(
                     save_all(&workspaces, remaining.unsaved, &mut missing, shutdown).await?;
             }
             Ok(_) => request.saved.clear(),
-            Err(error)
-                if matches!(error.code(), codes::UNSUPPORTED_METHOD | codes::DENIED_METHOD) =>
-            {
-                tracing::warn!(
-                    "the coordinators have an older release, so workspaces without a snapshot \
-                     stay on this agent"
-                );
-                return Ok(());
-            }
             Err(error) if error.code().starts_with("denied/") => return Err(to_error(&error)),
             Err(error) => tracing::warn!(%error, "cannot prepare to exit; will retry"),
         }

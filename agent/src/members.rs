@@ -92,7 +92,6 @@ impl Coordinators {
         loop {
             match self.watch(channel.clone(), access).await {
                 Ok(()) => delays.reset(),
-                // Coordinators of older releases do not know the request.
                 Err(status) => {
                     tracing::debug!(%status, "cannot get the addresses of the coordinators");
                 }

@@ -75,11 +75,7 @@ impl PackTransport {
                 let packed = Arc::new(PackedSnapshot::open(list, &read)?);
                 Ok(OpenSnapshot { packed, grants })
             }),
-            Err(failure)
-                if failure.is_unsupported() || failure.code() == codes::DENIED_SNAPSHOT =>
-            {
-                return Ok(None);
-            }
+            Err(failure) if failure.code() == codes::DENIED_SNAPSHOT => return Ok(None),
             Err(failure) => Err(failure.into()),
         };
         match opened {
@@ -141,10 +137,7 @@ impl PackTransport {
         let response = self.requests.send("create packs", &request, async |client, request| {
             client.create_packs(request).await
         });
-        match response {
-            Err(failure) if failure.is_unsupported() => Ok(Vec::new()),
-            response => response.map(Grant::parse_all),
-        }
+        response.map(Grant::parse_all)
     }
 }
 

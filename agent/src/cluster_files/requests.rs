@@ -53,11 +53,6 @@ impl Failure {
         self.error.code()
     }
 
-    /// Returns whether the coordinator has an older release that does not know the request.
-    pub fn is_unsupported(&self) -> bool {
-        matches!(self.code(), codes::UNSUPPORTED_METHOD | codes::DENIED_METHOD)
-    }
-
     /// Returns whether another coordinator, or a later attempt, may succeed.
     fn is_transient(&self) -> bool {
         let ClientError::Refused(refusal) = &self.error else { return true };

@@ -223,7 +223,7 @@ impl Agents for Node {
         &self,
         _: Request<WatchMembersRequest>,
     ) -> Result<Response<Self::WatchMembersStream>, Status> {
-        Err(Status::unimplemented("like an older release"))
+        Ok(Response::new(futures_util::stream::empty()))
     }
 
     async fn session(

@@ -66,9 +66,6 @@ async fn unless_stopped<T>(
 fn explain_refusal(error: &tenon_client::Error) -> Result<String, Failure> {
     match error.code() {
         codes::CONFLICT_NO_ISSUER | codes::DENIED_FORK => Ok(error.to_string()),
-        codes::DENIED_METHOD | codes::UNSUPPORTED_METHOD => {
-            Ok("the coordinators run an older release of Tenon; upgrade them".to_owned())
-        }
         _ => Err(request_failure(error)),
     }
 }
