@@ -18,8 +18,7 @@ pub const REPOSITORY_CREDENTIALS_VARIABLE: &str = "TENON_REPOSITORY_CREDENTIALS"
 /// The prefix of the environment variables of `git-clone` that list further URLs for these
 /// credentials, separated by spaces.
 pub const SHARED_URLS_PREFIX: &str = "TENON_SHARED_URLS_";
-/// The annotation of a checkout task with the full ref of its Git event. It is not a param, because
-/// older agents refuse unknown params.
+/// The annotation of a checkout task with the full ref of its Git event.
 pub const EVENT_REF_ANNOTATION: &str = "tenon.dev/checkout-ref";
 
 /// A param of type `object`: strings by key.

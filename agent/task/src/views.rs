@@ -127,7 +127,7 @@ pub fn pool(data_dir: &Path) -> Pool {
 /// separates trees with unrelated files, such as those of two local directories.
 pub fn family(task: &TaskInvocation, pod: &Pod, kind: &str) -> String {
     let repository = pod.labels.get(REPOSITORY_LABEL);
-    // Older coordinators only tell forks from other runs.
+    // Coordinators of generation 17 send no `tree_scope`, and only tell forks from other runs.
     let scopes = [&task.tree_scope, &task.git_mirror_scope];
     serde_json::json!([pod.namespace, scopes, repository, kind]).to_string()
 }
