@@ -61,8 +61,7 @@ pub(super) fn decode_file(bytes: &[u8]) -> io::Result<String> {
 /// Converts bytes to text like those of a pipeline file. Returns `None` if they have an unsupported
 /// encoding or are not a text.
 pub fn decode_text(bytes: &[u8]) -> Option<String> {
-    let source = Source::from_bytes("", bytes).ok()?;
-    Some(source.text.trim_start_matches('\u{feff}').to_owned())
+    Some(Source::from_bytes("", bytes).ok()?.text.to_string())
 }
 
 #[cfg(test)]

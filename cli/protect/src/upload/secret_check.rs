@@ -1,9 +1,11 @@
 //! Searches files for Secrets and credentials, and remembers the files that have none.
 
+use std::char::REPLACEMENT_CHARACTER;
 use std::collections::{BTreeSet, HashSet};
 use std::os::unix::ffi::OsStrExt as _;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use encoding_rs::UTF_8;
 use tenon_blobs::{ChunkId, FileState, ScanEntry, SnapshotIndex};
 use tenon_tekton::flags::FeatureFlags;
 use tenon_tekton::load::{Source, load};
@@ -57,10 +59,11 @@ impl SecretCheck {
 
     pub fn defines_secrets(&mut self, entry: &ScanEntry) -> bool {
         self.search("Secrets", entry, |bytes| {
-            let Some(text) = tenon_input::decode_text(bytes).filter(|text| text.contains("Secret"))
-            else {
+            // A file that Tenon would refuse as text can still reveal a Secret.
+            let text = UTF_8.decode(bytes).0.replace(['\0', REPLACEMENT_CHARACTER], "");
+            if !text.contains("Secret") {
                 return false;
-            };
+            }
             let source = Source { name: entry.path.display().to_string(), text: (*text).into() };
             let loaded = load(&[source], &FeatureFlags::default());
             // The bundle lacks invalid documents, such as a Secret with an unquoted number.

@@ -72,6 +72,10 @@ impl Patterns {
         // File names may have any encoding, so a text that cannot be decoded is used unchanged.
         let decoded = tenon_input::decode_text(&bytes);
         let text = decoded.as_ref().map_or(&bytes[..], |text| text.as_bytes());
+        if text.contains(&0) {
+            let message = format!("{IGNORE_FILE} contains a null character; save it as UTF-8");
+            return Err(io::Error::new(ErrorKind::InvalidData, message));
+        }
         let lines = || text.split(|byte| *byte == b'\n');
         let including = lines().filter_map(|line| line.trim_ascii_end().strip_prefix(b"!"));
         Ok(Patterns {

@@ -120,6 +120,18 @@ fn a_file_is_searched_for_secrets_again_after_a_change_or_without_its_exception(
 }
 
 #[test]
+fn a_file_in_an_unsupported_encoding_neither_hides_a_secret_nor_loses_its_patterns() {
+    let secret = "{apiVersion: v1, kind: Secret, metadata: {name: s}, stringData: {k: v}} # é";
+    for encoding in ["ISO-8859-1", "UTF-16LE", "UTF-32"] {
+        let project =
+            Project::new(&format!("echo '{secret}' | iconv -f UTF-8 -t {encoding} > a.yaml"));
+        assert!(project.select(false).is_err(), "{encoding}");
+    }
+    let project = Project::new("echo private | iconv -f UTF-8 -t UTF-16LE > .tenonignore");
+    assert!(project.select(false).is_err());
+}
+
+#[test]
 fn every_kind_of_repository_is_uploaded_twice_without_its_stash() {
     let commit = "echo text-1 > a; git add a; git commit -qm one";
     let other = |options| {
