@@ -98,11 +98,6 @@ pub(crate) fn hash(parts: &[&str], bytes: usize) -> String {
         hasher.update((part.len() as u64).to_be_bytes());
         hasher.update(part.as_bytes());
     }
-    const HEX: &[u8; 16] = b"0123456789abcdef";
-    let mut hex = String::with_capacity(2 * bytes);
-    for byte in hasher.finalize().iter().take(bytes) {
-        hex.push(char::from(HEX[usize::from(byte >> 4)]));
-        hex.push(char::from(HEX[usize::from(byte & 15)]));
-    }
-    hex
+    let digest = hasher.finalize();
+    hex::encode(&digest[..bytes.min(digest.len())])
 }

@@ -152,9 +152,7 @@ impl SealKey {
     /// Decrypts a text that [`SealKey::seal_text`] has encrypted with the same `name`.
     pub fn open_text(&self, name: &str, sealed: &str) -> Result<String, SealError> {
         let wrong = || SealError::Other;
-        let digits = sealed.as_bytes().chunks(2);
-        let bytes = digits.map(|pair| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok());
-        let bytes: Vec<u8> = bytes.collect::<Option<_>>().ok_or_else(wrong)?;
+        let bytes = hex::decode(sealed).map_err(|_| wrong())?;
         String::from_utf8(self.open_bytes(name, &bytes)?).map_err(|_| wrong())
     }
 
