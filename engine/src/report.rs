@@ -130,7 +130,7 @@ pub enum Report {
         time: Time,
         /// The artifacts that the agent has saved, or tried to save.
         artifacts: Vec<SavedArtifact>,
-        /// The time that saving all artifacts took. Older agents do not report it.
+        /// The time that saving all artifacts took.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         duration_ms: Option<u32>,
     },

@@ -185,6 +185,14 @@ pub struct Summary {
     pub last_seq: u64,
 }
 
+/// Returns the part of an event's text that a summary keeps.
+fn shorten(text: &str) -> String {
+    if text.len() <= MAX_TEXT_BYTES {
+        return text.to_owned();
+    }
+    format!("{}…", &text[..text.floor_char_boundary(MAX_TEXT_BYTES)])
+}
+
 fn is_zero<T: Default + PartialEq>(number: &T) -> bool {
     *number == T::default()
 }
@@ -241,7 +249,7 @@ impl Summary {
                 self.status = RunStatus::Running;
                 self.started = event.time;
                 if event.pipeline.is_some() {
-                    self.pipeline = event.pipeline.as_deref().map(|name| self.shorten(name));
+                    self.pipeline = event.pipeline.as_deref().map(shorten);
                 }
             }
             Kind::TaskStart
@@ -271,7 +279,7 @@ impl Summary {
                 self.ended = Some(event.time);
                 self.status = event.status.map_or(RunStatus::Failed, RunStatus::from);
                 self.reason.clone_from(&event.reason);
-                self.message = event.message.as_deref().map(|message| self.shorten(message));
+                self.message = event.message.as_deref().map(shorten);
                 self.cancellation.clone_from(&event.cancellation);
                 self.exit_code = self.status.exit_code();
                 self.tasks.running = 0;
@@ -280,20 +288,10 @@ impl Summary {
         }
     }
 
-    /// Returns the part of an event's text that the summary keeps. Runs of earlier releases, which
-    /// lack `agent_ms`, keep all of it, so that old and new coordinators compute the same summary.
-    fn shorten(&self, text: &str) -> String {
-        if text.len() <= MAX_TEXT_BYTES || self.agent_ms.is_none() {
-            return text.to_owned();
-        }
-        format!("{}…", &text[..text.floor_char_boundary(MAX_TEXT_BYTES)])
-    }
-
     /// Adds the duration of an attempt on an agent. Custom tasks, such as approvals, have no agent.
     fn add_agent_time(&mut self, event: &Event) {
         match event.kind {
-            // The events of earlier releases lack the origin. Their runs must have the same summary
-            // on old and new coordinators.
+            // The events of earlier releases lack the origin, and their durations include waiting.
             Kind::RunQueued | Kind::RunStart if event.origin.is_some() => {
                 self.agent_ms.get_or_insert(0);
             }
@@ -318,11 +316,7 @@ impl Summary {
             tests.passed_hashes.clear();
         }
         self.tests.entry(task.to_owned()).or_default().add(&tests);
-        // `agent_ms` is `None` if an earlier release has started the run. Its failed tests are then
-        // not limited, so that old and new coordinators compute the same summary.
-        if self.agent_ms.is_some() {
-            self.limit_failures(task);
-        }
+        self.limit_failures(task);
     }
 
     /// Removes the last failed tests of a task while those of the run are too large. They are still

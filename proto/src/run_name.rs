@@ -69,7 +69,7 @@ impl fmt::Display for RunName {
 }
 
 impl Run {
-    /// Returns `display_name`, or `name` if an older coordinator has not sent one.
+    /// Returns `display_name`, or `name` if it is empty.
     pub fn shown_name(&self) -> &str {
         if self.display_name.is_empty() { &self.name } else { &self.display_name }
     }

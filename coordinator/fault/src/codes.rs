@@ -16,7 +16,6 @@ pub const CONFLICT_AUTHOR_UNKNOWN: &str = "conflict/author-unknown"; // The forg
 pub const CONFLICT_BACKUP_LOCK: &str = "conflict/backup-lock"; // A backup could not renew its lock in the destination.
 pub const CONFLICT_CERTIFICATE: &str = "conflict/certificate"; // The node's certificate was issued for another ID.
 pub const CONFLICT_CLAIM_IN_USE: &str = "conflict/claim-in-use"; // Active runs use the claim.
-pub const CONFLICT_CLAIM_NOT_SAVED: &str = "conflict/claim-not-saved"; // The claim has no snapshot that the rerun could copy. Only older coordinators return this code.
 pub const CONFLICT_COMMIT: &str = "conflict/commit"; // The commit is not, or not clearly, the latest one of the pull request.
 pub const CONFLICT_CONNECTION: &str = "conflict/connection"; // Another connection has this name or URL, or the new address lacks some of the connection's repositories.
 pub const CONFLICT_COPIED_NODE: &str = "conflict/copied-node"; // The data directory is a copy of that of a running node.

@@ -1,7 +1,7 @@
 //! Secrets of a repository that are limited to branches, tags or approved tasks.
 //!
 //! The documents of a run only contain an empty stand-in for such a Secret. Its values are stored in
-//! [`RunMaterials::limited`], where resolvers, Kubernetes clusters and older coordinators do not look
+//! [`RunMaterials::limited`], where resolvers and Kubernetes clusters do not look
 //! for them. The leader passes them to a task when it starts the task.
 
 use std::collections::BTreeMap;

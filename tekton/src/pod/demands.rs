@@ -71,7 +71,7 @@ pub enum HostPermission {
     /// Mount a file or directory of the machine. The path is absolute, and contains no `.` or `..`.
     HostPath(String),
     /// Run privileged and unconfined containers in a user namespace, in which they are not root on
-    /// the machine. Pods never demand this permission, and older coordinators ignore it.
+    /// the machine. Pods never demand this permission.
     UserNamespaces,
 }
 

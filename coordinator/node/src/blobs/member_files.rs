@@ -10,9 +10,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tenon_engine::plan::StoreState;
 use tenon_fault::{Fault, Result, codes};
-use tenon_proto::agent::v1::ChunkIds;
 use tenon_proto::control::v1::{Member, MemberFiles};
-use tenon_proto::raft::v1::chunks_request::Ask;
 use tenon_proto::raft::v1::{ChunksRequest, FilesQuery};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -50,7 +48,7 @@ impl Handle {
         for member in members {
             if member.id == own || (is_leader && (member.active || !member.unreachable)) {
                 queries.push(async move {
-                    member.files = self.query_files(member.id, ANY_CHECK).await.ok().flatten();
+                    member.files = self.query_files(member.id, ANY_CHECK).await.ok();
                 });
             }
         }
@@ -74,7 +72,7 @@ impl Handle {
         let Ok((_, voters)) = self.voters() else { return true };
         let replies =
             join_all(voters.iter().map(|voter| self.query_files(*voter, ANY_CHECK))).await;
-        let failing = replies.into_iter().flatten().flatten().filter(|files| files.store_fails);
+        let failing = replies.into_iter().flatten().filter(|files| files.store_fails);
         failing.count() * 2 < voters.len().max(1)
     }
 
@@ -126,7 +124,7 @@ impl Handle {
     ) -> Confirmation {
         let name = name_of(member, voter);
         match self.query_files(voter, check).await {
-            Ok(Some(files)) => match files.state.as_str() {
+            Ok(files) => match files.state.as_str() {
                 COMPLETE => Confirmation::Given,
                 FAILED => Confirmation::Impossible(format!("{name}: {}", files.problem)),
                 COPYING => Confirmation::Pending(format!(
@@ -135,9 +133,6 @@ impl Handle {
                 )),
                 _ => Confirmation::Pending(format!("{name} is checking its files")),
             },
-            Ok(None) => Confirmation::Impossible(format!(
-                "{name} must be upgraded before it can confirm its files"
-            )),
             Err(_) if member.is_unreachable(voter) => {
                 Confirmation::Impossible(format!("{name} does not respond"))
             }
@@ -145,19 +140,16 @@ impl Handle {
         }
     }
 
-    /// Returns the state of a member's files, or `None` if its release does not report it.
-    async fn query_files(&self, node: u64, check: u64) -> Result<Option<MemberFiles>> {
+    /// Returns the state of a member's files.
+    async fn query_files(&self, node: u64, check: u64) -> Result<MemberFiles> {
         if node == self.require_member()?.identity.node {
-            return Ok(Some(self.report_own_files(check)));
+            return Ok(self.report_own_files(check));
         }
-        let request = ChunksRequest {
-            // Older releases reject a request without an operation.
-            ask: Some(Ask::Missing(ChunkIds::default())),
-            files: Some(FilesQuery { check }),
-            ..ChunksRequest::default()
-        };
+        let request =
+            ChunksRequest { files: Some(FilesQuery { check }), ..ChunksRequest::default() };
         let reply = timeout(QUERY_TIMEOUT, self.send_chunk_request(node, request)).await;
-        Ok(reply.map_err(|_| Fault::deadline())??.files)
+        let files = reply.map_err(|_| Fault::deadline())??.files;
+        files.ok_or_else(|| Fault::internal("the response does not describe the files"))
     }
 }
 

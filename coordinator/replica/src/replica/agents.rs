@@ -96,8 +96,7 @@ pub struct Offer {
     /// agent is ready.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub not_ready_because: String,
-    /// Whether the agent can run tasks that write to separate workspaces. Coordinators before
-    /// generation 17 drop this value, so it must not affect how commands are applied.
+    /// Whether the agent can run tasks that write to separate workspaces.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub saves_layers: bool,
 }

@@ -30,7 +30,7 @@ pub(super) struct Reading {
     completion: Option<Time>,
     /// The number of agents that have failed since the last new output.
     failures: u32,
-    /// Whether the current agent omits the output that is already known. Older agents repeat it.
+    /// Whether the current agent omits the output that is already known.
     uses_cursors: bool,
     /// Whether Tekton's times are impossible by the coordinator's clock.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -113,7 +113,7 @@ impl TaskRunState {
                 self.reading_mut()?.uses_cursors = true;
                 self.start_at(ctx, time);
             }
-            // Older agents do not report Tekton's start time.
+            // The report of Tekton's start time is missing.
             _ => self.start_at(ctx, self.attempt.agent_start.unwrap_or(time).min(time)),
         }
         let attempt = &mut self.attempt;

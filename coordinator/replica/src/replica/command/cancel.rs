@@ -21,8 +21,7 @@ pub struct Cancel {
     pub run: RunId,
     /// The Tekton cancellation mode to use.
     pub mode: CancelMode,
-    /// Who or what cancels the run. Coordinators before generation 17 ignore it, and so do
-    /// their runs.
+    /// Who or what cancels the run.
     #[serde(default, skip_serializing_if = "Canceller::is_default")]
     pub canceller: Canceller,
     /// The reason for cancelling the run, which users see.
