@@ -52,7 +52,8 @@ pub enum Exceeded {
     /// See [`MAX_NAMESPACE_SIZE`] and [`MAX_CLUSTER_SIZE`].
     #[error(
         "the active runs exceed their common size limit of {} MiB for a namespace, or {} MiB for the \
-         cluster: start fewer runs at once, or pass large values in a workspace",
+         cluster, or half of that while they wait: start fewer runs at once, or pass large values \
+         in a workspace",
         MAX_NAMESPACE_SIZE >> 20,
         MAX_CLUSTER_SIZE >> 20
     )]

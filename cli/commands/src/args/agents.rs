@@ -75,8 +75,9 @@ pub struct AgentsUncordonArgs {
 /// Move all tasks away from an agent, for example before you switch off its machine
 ///
 /// The agent gets no new tasks, and its running tasks can finish. Tasks that are still running at
-/// the deadline are stopped and start again on another agent. This does not count as a retry of the
-/// task. The agent has the state `drained` when no task is left on it.
+/// the deadline are stopped and start again on another agent. This only counts as a retry of the
+/// task if its changes cannot be undone. The agent has the state `drained` when no task is left on
+/// it.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
     tenon agents drain a1 --server http://c1:7070\n  \
