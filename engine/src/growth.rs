@@ -27,6 +27,8 @@ const BACKLOG_SHARE: usize = 128 << 20;
 /// The size in bytes of the cluster's started runs at which namespaces only get [`MINIMUM_SHARE`].
 const CLUSTER_SHARE: usize = MAX_CLUSTER_SIZE / 2;
 const MINIMUM_SHARE: usize = 16 << 20;
+/// The quarters of the total sizes that new runs can fill.
+const QUARTERS_FOR_NEW_RUNS: usize = 3;
 /// The size in bytes that is reserved for a TaskRun until it is created.
 const TASK_RUN_SIZE: usize = 8 << 10;
 /// The number of operations that a byte of growth adds to the work of a command.
@@ -109,7 +111,11 @@ impl RunSizes {
     /// Returns the size in bytes that a new run may have. It leaves a quarter of the totals free, so
     /// that new runs fail before the active ones. `None` if it has no origin.
     pub(crate) fn ceiling_of_new(&self, submission: &Submission) -> Option<usize> {
-        Some(self.room(&pools_of(submission.origin.as_deref()?), Size::default(), 3))
+        Some(self.room(
+            &pools_of(submission.origin.as_deref()?),
+            Size::default(),
+            QUARTERS_FOR_NEW_RUNS,
+        ))
     }
 
     /// Returns the size in bytes up to which a run's budget may grow now. `None` if it has no origin.
