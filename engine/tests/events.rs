@@ -301,14 +301,21 @@ fn the_json_of_events_never_changes() {
         sim.events.iter().map(|event| event.span_id.as_deref().unwrap_or_default()).collect();
     let of = |seq: usize| format!(r#","traceId":"T","spanId":"{}""#, spans[seq - 1]);
     let agent = r#","agent":"local""#;
+    let of_task = |seq: usize| format!(r#"{},"queuedMs":0"#, of(seq));
+    let of_run = |seq: usize| {
+        format!(r#"{},"pipelineName":"pr","origin":{{"trigger":"unknown"}},"queuedMs":0"#, of(seq))
+    };
     let expected = [
-        line("run-start", 1, &of(1)),
+        line("run-start", 1, &of_run(1)),
         line(
             "task-skip",
             2,
-            r#","task":"skip","status":"skipped","reason":"When Expressions evaluated to false","traceId":"T""#,
+            &format!(
+                r#","task":"skip","status":"skipped","reason":"When Expressions evaluated to false"{}"#,
+                of(2)
+            ),
         ),
-        line("task-start", 3, &format!("{first}{}{agent}{}", cell(0, "x"), of(3))),
+        line("task-start", 3, &format!("{first}{}{agent}{}", cell(0, "x"), of_task(3))),
         line("step-start", 4, &format!(r#"{first},"step":"s"{agent}{}"#, of(4))),
         line(
             "step-end",
@@ -324,10 +331,10 @@ fn the_json_of_events_never_changes() {
             &format!(
                 r#"{first}{},"status":"succeeded","reason":"Succeeded","message":"All Steps have completed executing","durationMs":0,"taskDurationMs":0,"results":{{"r":"v"}}{agent}{}"#,
                 cell(0, "x"),
-                of(6)
+                of_task(6)
             ),
         ),
-        line("task-start", 7, &format!("{second}{}{agent}{}", cell(1, "y"), of(7))),
+        line("task-start", 7, &format!("{second}{}{agent}{}", cell(1, "y"), of_task(7))),
         line("step-start", 8, &format!(r#"{second},"step":"s"{agent}{}"#, of(8))),
         line(
             "step-end",
@@ -343,7 +350,7 @@ fn the_json_of_events_never_changes() {
             &format!(
                 r#"{second}{},"status":"failed","reason":"StepFailed","message":"\"step-s\" exited with code 1: Error","durationMs":0,"taskDurationMs":0{agent}{}"#,
                 cell(1, "y"),
-                of(10)
+                of_task(10)
             ),
         ),
         line(
@@ -351,14 +358,11 @@ fn the_json_of_events_never_changes() {
             11,
             &format!(
                 r#","status":"failed","reason":"Failed","message":"Tasks Completed: 1 (Failed: 1, Cancelled 0), Skipped: 1","durationMs":0{}"#,
-                of(11)
+                of_run(11)
             ),
         ),
     ];
-    assert_eq!(lines.len(), expected.len());
-    for (line, expected) in lines.iter().zip(&expected) {
-        assert_eq!(line, expected);
-    }
+    assert_eq!(lines, expected, "\n{}", lines.join("\n"));
 }
 
 #[test]

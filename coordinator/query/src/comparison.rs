@@ -362,6 +362,7 @@ mod tests {
     #[test]
     fn the_baseline_is_an_earlier_success_of_the_same_branch_or_else_of_the_main_branch() {
         let run = |id: &str, name: &str, branch: &str, status: &str| Run {
+            pipeline_name: tenon_engine::event::pipeline_name(None, name).to_owned(),
             id: id.to_owned(),
             name: name.to_owned(),
             branch: branch.to_owned(),

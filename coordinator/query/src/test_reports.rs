@@ -351,7 +351,7 @@ mod tests {
             };
             found.add(&Run {
                 id: number.to_string(),
-                pipeline: "build".to_owned(),
+                pipeline_name: "build".to_owned(),
                 tests: Some(RunTests { tasks: vec![tests] }),
                 ..Run::default()
             });
@@ -470,7 +470,7 @@ mod tests {
             let tasks = vec![TaskTests { failed, failures, ..TaskTests::default() }];
             history.add(&Run {
                 namespace: "team".to_owned(),
-                pipeline: "ci".to_owned(),
+                pipeline_name: "ci".to_owned(),
                 repository: repository.to_owned(),
                 branch: branch.to_owned(),
                 tests: Some(RunTests { tasks }),

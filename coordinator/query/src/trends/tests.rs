@@ -18,6 +18,7 @@ fn run(repository: &str, branch: &str, age_ms: i64, status: &str, duration_ms: i
         namespace: "team".to_owned(),
         kind: "PipelineRun".to_owned(),
         name: "ci-x7k2p".to_owned(),
+        pipeline_name: "ci".to_owned(),
         status: status.to_owned(),
         started_at: Some(Time(created + 500).to_string()),
         ended_at: (status != "running").then(|| Time(created + 500 + duration_ms).to_string()),

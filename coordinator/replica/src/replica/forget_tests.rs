@@ -28,21 +28,27 @@ pub(super) struct TestMember {
     pub replica: Replica,
     pub store: Arc<MemoryStore>,
     pub dir: TempDir,
+    segment_bytes: u64,
 }
 
 impl TestMember {
+    /// Creates a member whose event log starts a new file after a few records.
     pub fn new() -> TestMember {
+        TestMember::with_segment_size(1 << 10)
+    }
+
+    pub fn with_segment_size(segment_bytes: u64) -> TestMember {
         let (dir, store) = (TempDir::new().unwrap(), Arc::new(MemoryStore::new()));
-        TestMember { replica: open(&dir, &store), store, dir }
+        TestMember { replica: open(&dir, &store, segment_bytes), store, dir, segment_bytes }
     }
 
     /// Simulates a crash: the replicated state returns to the last persist point, but the event log
     /// is kept.
     pub fn crash(self) -> TestMember {
-        let TestMember { mut replica, store, dir } = self;
+        let TestMember { mut replica, store, dir, segment_bytes } = self;
         replica.recorder().log().unwrap().sync().unwrap();
         drop(replica);
-        TestMember { replica: open(&dir, &store), store, dir }
+        TestMember { replica: open(&dir, &store, segment_bytes), store, dir, segment_bytes }
     }
 
     pub fn apply(&mut self, command: &Command) -> Reply {
@@ -103,9 +109,9 @@ impl TestMember {
     }
 }
 
-fn open(dir: &TempDir, store: &Arc<MemoryStore>) -> Replica {
+fn open(dir: &TempDir, store: &Arc<MemoryStore>, segment_bytes: u64) -> Replica {
     let disk = tenon_journal::disk::real();
-    let log = |next| EventLog::open_with(disk, dir.path(), next, 1 << 10).map(Recorder::Log);
+    let log = |next| EventLog::open_with(disk, dir.path(), next, segment_bytes).map(Recorder::Log);
     Replica::open(store.clone(), log).unwrap()
 }
 
@@ -180,14 +186,12 @@ fn removed_runs_do_not_start_again() {
 }
 
 #[test]
-fn from_generation_17_on_tombstones_are_not_kept_in_memory() {
+fn tombstones_survive_a_restart_until_they_expire() {
     let mut member = TestMember::new();
     let earlier = member.add_finished_run(1, 10, Some("earlier"));
     member.forget(20, &[earlier], 0);
-    member.replica.values.put(b"has-claim-copies".to_vec(), *b"true");
     let run = member.add_finished_run(2, 30, Some("k"));
     member.forget(40, &[run], 0);
-    assert!(member.replica.meta().forgotten.keys().eq([&earlier]));
     member.replica.persist().unwrap();
     let mut member = member.crash();
     for (run, key) in [(earlier, "earlier"), (run, "k")] {

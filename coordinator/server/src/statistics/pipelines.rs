@@ -241,6 +241,7 @@ mod tests {
             id: number.to_string(),
             namespace: "web".to_owned(),
             name: name.to_owned(),
+            pipeline_name: tenon_engine::event::pipeline_name(None, name).to_owned(),
             status: status.to_owned(),
             duration_ms: Some(i64::from(number)),
             ended_at: Some(format!("t{number}")),
@@ -279,7 +280,7 @@ mod tests {
     #[test]
     fn the_first_run_of_a_branch_gets_the_usual_duration_of_the_other_branches() {
         let run = |name: &str, branch: &str, status: &str, duration_ms| Run {
-            name: name.to_owned(),
+            pipeline_name: name.to_owned(),
             branch: branch.to_owned(),
             status: status.to_owned(),
             duration_ms,

@@ -12,7 +12,7 @@ use super::*;
 use crate::command::{Cancel, Upgrade};
 use crate::entry::{encode_proposal, join};
 use crate::event_log::release_tests::{Recording, extract_json, newest_format};
-use crate::event_log::{DocumentKind, Record};
+use crate::event_log::{DocumentKind, Record, SEGMENT_BYTES};
 use crate::replica::forget_tests::{TestMember, id, submit};
 use crate::replica::{Member, Reply};
 
@@ -183,7 +183,7 @@ fn the_tombstones_and_cached_results_of_early_releases_get_their_own_keys() {
 
 /// Returns a member that has stored these recorded records, but no state.
 fn member_with_records(lines: &[&str]) -> TestMember {
-    let mut member = TestMember::new();
+    let mut member = TestMember::with_segment_size(SEGMENT_BYTES);
     member
         .replica
         .bootstrap("recorded", 1, Member { name: "c1".into(), url: String::new() })
