@@ -166,6 +166,7 @@ impl World {
         let random = u128::from(self.random.draw()) << 16 | u128::from(attempt);
         let millis = u64::try_from(time.0).unwrap_or(0);
         submission.run_id = RunId(ulid::Ulid::from_parts(millis, random));
+        self.oracle.restarts.add_run(&submission);
         let key = Some(IdempotencyKey { key: errand.run, request: String::new() });
         Command::from(Submit { time, submission, sealed: Vec::new(), key, only: false }).into()
     }
