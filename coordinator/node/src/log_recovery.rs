@@ -1,5 +1,5 @@
-//! Applies the complete Raft log of a member without peers: to migrate the runs of an old release, or
-//! after the loss of all other members.
+//! Applies the complete Raft log of a member that has no peers. This migrates the runs of an old
+//! release, or recovers a cluster whose other members are lost.
 
 use std::path::Path;
 use std::sync::Arc;
